@@ -1,6 +1,6 @@
 //! What a group asks its holder to do.
 
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::slot_message::{Records, SlotMessage};
 
 /// Which link of a peer a message takes.
@@ -24,8 +24,8 @@ pub enum Effect {
         /// What.
         message: SlotMessage,
     },
-    /// Apply these records to the entries.
-    Apply(Records),
+    /// Apply the records of the change of this version to the entries.
+    Apply(Version, Records),
     /// A snapshot begins: drop what was built aside, start with nothing.
     BeginAside,
     /// Apply these records to what is built aside.

@@ -57,7 +57,7 @@ impl Group {
         self.last = change.version;
         match change.kind {
             ChangeKind::Empty => {}
-            ChangeKind::Data(records) => out.push(Effect::Apply(records)),
+            ChangeKind::Data(records) => out.push(Effect::Apply(change.version, records)),
             ChangeKind::Config(config) => {
                 self.config = config;
                 self.config_at = change.version;

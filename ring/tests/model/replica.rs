@@ -182,7 +182,7 @@ impl Acting {
     fn run(&mut self, effect: Effect) {
         let replica = &mut self.replica;
         match effect {
-            Effect::Apply(records) => replica.entries |= records[0],
+            Effect::Apply(_, records) => replica.entries |= records[0],
             Effect::BeginAside | Effect::DropAside => replica.aside = 0,
             Effect::AddAside(records) => replica.aside |= records[0],
             Effect::InstallAside => replica.entries = std::mem::take(&mut replica.aside),

@@ -75,7 +75,7 @@ impl Shard {
                     end.batch.push_slot(message);
                 }
             }
-            Effect::Apply(records) => {
+            Effect::Apply(_, records) => {
                 let table = &mut self.seats[place].table;
                 table.change(&mut self.counters.tally, slot, |table| {
                     apply(table, self.hasher, &records, &mut self.reclaim.graves)

@@ -69,11 +69,11 @@ impl World {
 
     pub(super) fn run(&mut self, node: usize, effects: Vec<Effect>) {
         for effect in effects {
-            let records = matches!(effect, Effect::Apply(_) | Effect::AddAside(_));
+            let records = matches!(effect, Effect::Apply(..) | Effect::AddAside(_));
             if records && self.rng.random_bool(self.unreadable) {
                 let (mut out, group) = (Vec::new(), self.group(node));
                 match effect {
-                    Effect::Apply(_) => group.give_up(group.last(), &mut out),
+                    Effect::Apply(..) => group.give_up(group.last(), &mut out),
                     _ => group.refuse_snapshot(&mut out),
                 }
                 return self.run(node, out);
@@ -84,7 +84,7 @@ impl World {
                     let link = (node, to.0 as usize - 1, lane == Lane::Bulk);
                     self.links.entry(link).or_default().push_back(message);
                 }
-                Effect::Apply(records) => add(&mut replica.entries, &records),
+                Effect::Apply(_, records) => add(&mut replica.entries, &records),
                 Effect::BeginAside | Effect::DropAside => replica.aside.clear(),
                 Effect::AddAside(records) => add(&mut replica.aside, &records),
                 Effect::InstallAside => replica.entries = std::mem::take(&mut replica.aside),

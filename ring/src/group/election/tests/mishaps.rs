@@ -45,7 +45,7 @@ impl World {
 
     /// Whether a follower cannot read what it is sent: now and then, if its copy can be spared.
     pub(super) fn is_unreadable(&mut self, effect: &Effect) -> bool {
-        matches!(effect, Effect::Apply(_)) && self.rng.random_bool(0.01) && self.stands_on_three()
+        matches!(effect, Effect::Apply(..)) && self.rng.random_bool(0.01) && self.stands_on_three()
     }
 
     /// Whether the slot has three voters that live and hold it, all of whom know that: one less is

@@ -177,7 +177,7 @@ impl World {
                 let link = (node.id, to, u8::from(lane == Lane::Bulk));
                 self.links.entry(link).or_default().push_back(Message::Slot(message));
             }
-            Effect::Apply(records) => put(&mut node.entries, &records),
+            Effect::Apply(_, records) => put(&mut node.entries, &records),
             Effect::BeginAside | Effect::DropAside => node.aside.clear(),
             Effect::AddAside(records) => put(&mut node.aside, &records),
             Effect::InstallAside => node.entries = std::mem::take(&mut node.aside),
