@@ -6,7 +6,7 @@ use piccolo_schema::ids::Slot;
 const BITS: usize = 64;
 
 /// A set of slots, told in their order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SlotSet {
     words: Box<[u64]>,
     len: usize,
@@ -102,6 +102,14 @@ impl SlotSet {
     pub(crate) fn clear(&mut self) {
         self.words.fill(0);
         self.len = 0;
+    }
+}
+
+impl FromIterator<Slot> for SlotSet {
+    fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> Self {
+        let mut set = Self::default();
+        set.extend(slots);
+        set
     }
 }
 

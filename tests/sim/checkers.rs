@@ -62,18 +62,18 @@ impl Life {
     /// The replica of a slot in this process.
     pub fn probe(&self, slot: Slot) -> Option<SlotProbe<'_>> {
         let shard = slot.index() % self.shards.len();
-        self.shards[shard].shard.probe_slot(slot)
+        self.shards[shard].shard.probe().slot(slot)
     }
 
     /// Whether what this process tells of a slot is so.
     fn counts(&self, slot: Slot) -> bool {
         let shard = slot.index() % self.shards.len();
-        self.shards[shard].shard.probe_count(slot)
+        self.shards[shard].shard.probe().is_count_right(slot)
     }
 
     fn contents(&self, slot: Slot) -> u64 {
         let shard = slot.index() % self.shards.len();
-        self.shards[shard].shard.probe_contents(slot)
+        self.shards[shard].shard.probe().contents(slot)
     }
 
     /// What is under way here, if anything is.
@@ -84,7 +84,7 @@ impl Life {
         if !self.node.wish().settled {
             return Some("members have changed a moment ago".into());
         }
-        let moves = self.shards.iter().map(|desk| desk.shard.probe_moves()).sum::<usize>();
+        let moves = self.shards.iter().map(|desk| desk.shard.probe().moves()).sum::<usize>();
         (moves > 0).then(|| format!("{moves} moves are under way"))
     }
 
@@ -99,7 +99,7 @@ impl Life {
                 Some((slot, format!("slot {slot} {how}")))
             };
             let owner = self.node.wish().placement.primary(slot);
-            let route = self.shards[0].shard.probe_route(slot);
+            let route = self.shards[0].shard.probe().route(slot);
             if Some(route) != owner {
                 return wrong(format!("is routed to {route}, wished for {owner:?}"));
             }
@@ -136,7 +136,7 @@ impl World {
         if part == 0 {
             for host in &self.hosts {
                 let mut shards = host.life.iter().flat_map(|life| &life.shards);
-                let right = shards.all(|desk| desk.shard.probe_tally());
+                let right = shards.all(|desk| desk.shard.probe().is_tally_right());
                 assert!(right, "host {} holds something else than it counts", host.index);
             }
         }

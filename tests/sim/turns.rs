@@ -1,6 +1,6 @@
 //! The threads of shards: what comes in, a turn, what goes out.
 
-use piccolo_engine::shard::{Action, Control, Shard, Siblings};
+use piccolo_engine::shard::{Action, Control, Sibling, Siblings};
 
 use crate::cluster::{Desk, host_at};
 use crate::network::End;
@@ -18,13 +18,13 @@ struct Beside<'a> {
 }
 
 impl Siblings for Beside<'_> {
-    fn take(&mut self, index: u16) -> Option<&mut Shard> {
+    fn take(&mut self, index: u16) -> Option<Sibling<'_>> {
         let (own, index) = (self.before.len(), usize::from(index));
         let desk = match index.checked_sub(own + 1) {
             Some(behind) => &mut self.after[behind],
             None => self.before.get_mut(index).expect("a shard has itself already"),
         };
-        self.free.then_some(&mut desk.shard)
+        self.free.then(|| desk.shard.as_sibling())
     }
 
     fn release(&mut self) {}

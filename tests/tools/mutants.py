@@ -74,22 +74,22 @@ MUTANTS = [
      "then_some(self.entries & !waits)", "then_some(self.entries | waits)"),
     ("serve without a lease", SHARD + "slots/seat.rs",
      "group.is_leased(now, until)", "(group.is_leased(now, until) || true)"),
-    ("answer a write before its commit", SHARD + "slots/serve.rs",
-     "self.acks == Acks::Majority;", "self.acks == Acks::Majority && !dirty;"),
-    ("answer what was only read before the commit", SHARD + "slots/serve.rs",
-     "self.acks == Acks::Majority;", "self.acks == Acks::Majority && dirty;"),
+    ("answer a write before its commit", SHARD + "slots/changing.rs",
+     ".filter(|_| !alone)?;", ".filter(|_| !alone && !dirty)?;"),
+    ("answer what was only read before the commit", SHARD + "slots/changing.rs",
+     ".filter(|_| !alone)?;", ".filter(|_| !alone && dirty)?;"),
     ("a deposed leader says yes", SHARD + "slots/effects.rs",
-     "while let Some(reply_to) = self.gates.give_up(&mut self.seats[place].gated) {\n"
-     "                    self.settle_outcome(reply_to, &Outcome::Unknown);",
+     "while let Some(asker) = self.gates.give_up(&mut self.seats[place].gated) {\n"
+     "                    around.answer(asker, Answer::Outcome(Outcome::Unknown));",
      "use piccolo_schema::ids::{Term, Version};\n"
      "                let all = Version { term: Term::MAX, seq: u64::MAX };\n"
-     "                while let Some((reply_to, reply)) =\n"
+     "                while let Some((asker, reply)) =\n"
      "                    self.gates.open(&mut self.seats[place].gated, all)\n"
-     "                {\n                    self.settle_reply(reply_to, &reply);"),
+     "                {\n                    around.reply(asker, &reply);"),
     ("serve an entry that has ended", "engine/src/keyspace.rs",
      ".is_some_and(|entry| entry.expires.is_some_and(|at| at <= self.now))",
      ".is_some_and(|entry| entry.expires.is_some_and(|at| at.0 == 0))"),
-    ("repeat a write of unknown fate", SHARD + "clients/requests.rs",
+    ("repeat a write of unknown fate", SHARD + "clients/asking.rs",
      "asking.to == lost && !asking.write)", "asking.to == lost)"),
     ("overtake what was sent another way", SHARD + "clients/requests.rs",
      "*other != way && *first < order", "*other != way && *first < order && false"),

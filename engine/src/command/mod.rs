@@ -12,6 +12,7 @@ mod bad_argument;
 mod containers;
 mod counters;
 mod expiry;
+mod failure;
 mod long_double;
 mod many;
 mod object;
@@ -24,6 +25,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use failure::Failure;
 pub use registry::{all, find, find_full, find_internal, is_told_by_name, resolve, with_key};
 pub use spec::{Command, Handler, Merge, Place, Refuse, SessionCommand, Sweep};
 

@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
-use crate::shard::{Shard, Siblings};
+use crate::shard::{Shard, Sibling, Siblings};
 
 /// All shards of a node, by number.
 #[derive(Debug)]
@@ -79,10 +79,10 @@ struct Free<'a> {
 
 impl Siblings for Free<'_> {
     #[inline]
-    fn take(&mut self, index: u16) -> Option<&mut Shard> {
+    fn take(&mut self, index: u16) -> Option<Sibling<'_>> {
         self.taken = None;
         self.taken = self.shards.free(index);
-        self.taken.as_deref_mut()
+        self.taken.as_deref_mut().map(Shard::as_sibling)
     }
 
     #[inline]

@@ -16,7 +16,7 @@ use super::handoff::{Handoff, ShardEnd};
 use super::shards::Own;
 use super::socket::{ReadResult, Socket};
 use crate::admin::AdminRequest;
-use crate::shard::{Action, MeshBatch, StreamKey};
+use crate::shard::{Action, MeshBatch, Newcomer, StreamKey};
 use vitals::Checkup;
 
 /// Bytes that one connection is read of in one turn at most.
@@ -188,7 +188,8 @@ impl Worker {
                 Handoff::Client(stream, address, door) => {
                     let local = stream.local_addr().unwrap_or_else(|_| ([0; 4], 0).into());
                     let descriptor = stream.as_raw_fd();
-                    let key = self.shard.hold().accept((address, local), door, descriptor);
+                    let newcomer = Newcomer { address, local, door, descriptor };
+                    let key = self.shard.hold().accept(newcomer);
                     self.adopt(key, stream, false, false);
                 }
                 Handoff::Link(stream) => {

@@ -1,7 +1,8 @@
 //! How often each command was called, and what became of it.
 
-use super::counters::Gauge;
-use super::pulse::{Pace, Pulse};
+use super::gauge::Gauge;
+use super::pulse::Pace;
+use crate::command::Failure;
 
 /// What became of a command, as its reply tells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -34,7 +35,7 @@ impl CallResult {
     }
 
     fn of_error(reply: &[u8]) -> Self {
-        let unserved = reply.starts_with(b"-CLUSTERDOWN ") || reply.starts_with(b"-UNKNOWN ");
+        let unserved = matches!(Failure::of(reply), Some(Failure::NotServed | Failure::Unknown));
         if unserved { Self::Unserved } else { Self::Error }
     }
 }
@@ -97,18 +98,14 @@ impl Default for Calls {
     }
 }
 
-/// The same as others see it, with what INFO tells beside.
+/// Calls as others see them.
 #[derive(Debug)]
-pub struct SharedCalls(Box<[[Gauge; CallResult::ALL.len()]]>, Pulse);
+pub struct SharedCalls(Box<[[Gauge; CallResult::ALL.len()]]>);
 
 impl SharedCalls {
     /// Calls so far of the command of this number that ended so.
     pub fn get(&self, number: u8, result: CallResult) -> u64 {
         self.0[usize::from(number)][result as usize].get()
-    }
-
-    pub(crate) fn pulse(&self) -> &Pulse {
-        &self.1
     }
 
     pub(crate) fn publish(&self, calls: &Calls) {
@@ -122,7 +119,7 @@ impl SharedCalls {
 
 impl Default for SharedCalls {
     fn default() -> Self {
-        Self((0..NUMBERS).map(|_| Default::default()).collect(), Pulse::default())
+        Self((0..NUMBERS).map(|_| Default::default()).collect())
     }
 }
 

@@ -1,9 +1,9 @@
 //! What a shard counts: moved by whoever has it, read by anybody.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
 use super::calls::{Calls, SharedCalls};
 use super::durations::{Durations, Path, SharedDurations};
+use super::gauge::Gauge;
+use super::pulse::Pulse;
 use crate::keyspace::Lookups;
 use crate::store::tally::Tally;
 
@@ -79,24 +79,6 @@ impl Counters {
         self.native_connections += 1;
         self.received[Proto::Resp as usize] -= bytes as u64;
         self.received[Proto::Native as usize] += bytes as u64;
-    }
-}
-
-/// A number that one thread at a time writes, and others read some time later.
-#[derive(Debug, Default)]
-pub struct Gauge(AtomicU64);
-
-impl Gauge {
-    /// The number as last told.
-    pub fn get(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
-
-    pub(crate) fn set(&self, value: u64) {
-        // No read-modify-write: only who has the shard writes.
-        if self.0.load(Relaxed) != value {
-            self.0.store(value, Relaxed);
-        }
     }
 }
 
@@ -184,13 +166,38 @@ pub struct Shared {
     pub slow_turns: Gauge,
     /// Commands by name and result.
     pub calls: SharedCalls,
+    pulse: Pulse,
     /// How long commands took, by [`Path`].
     pub durations: [SharedDurations; Path::ALL.len()],
 }
 
 impl Shared {
+    /// The number of a client that connects now: greater than that of each before it.
+    pub(crate) fn number_client(shared: &[Self]) -> u64 {
+        shared.first().map_or(0, |first| first.pulse.count_client()) + 1
+    }
+
+    /// Says how many connections of clients were turned away so far.
+    pub fn tell_rejected(shared: &[Self], rejected: u64) {
+        if let Some(first) = shared.first() {
+            first.pulse().rejected.set(rejected);
+        }
+    }
+
+    /// Bytes received from clients, and sent to them.
+    pub(crate) fn client_bytes(&self) -> [u64; 2] {
+        let of = |bytes: &[Gauge]| {
+            bytes[Proto::Resp as usize].get() + bytes[Proto::Native as usize].get()
+        };
+        [of(&self.received), of(&self.sent)]
+    }
+
+    pub(crate) fn pulse(&self) -> &Pulse {
+        &self.pulse
+    }
+
     #[inline]
-    pub(crate) fn publish(&self, counters: &Counters, asking: u64) {
+    pub(crate) fn publish(&self, counters: &Counters) {
         self.commands.set(counters.commands);
         self.publish_held(counters);
         self.accepted.set(counters.accepted);
@@ -206,7 +213,6 @@ impl Shared {
         self.connections.set(counters.connections);
         self.native_accepted.set(counters.native_accepted);
         self.native_connections.set(counters.native_connections);
-        self.asking.set(asking);
     }
 
     /// Publishes what a write changes: who has been answered may ask for it.

@@ -2,7 +2,7 @@
 
 use std::array::from_fn;
 
-use super::counters::Gauge;
+use super::gauge::Gauge;
 
 /// Upper bounds of the buckets in microseconds, each included; behind the last is one without a
 /// bound. Commands take microseconds here, and 5 s is how long an answer is waited for at most.
@@ -60,7 +60,7 @@ impl Durations {
     }
 }
 
-/// The same as others see it.
+/// Durations as others see them.
 #[derive(Debug, Default)]
 pub struct SharedDurations {
     counts: [Gauge; BUCKETS],

@@ -3,4 +3,5 @@
 pub(crate) mod calls;
 pub(crate) mod counters;
 pub(crate) mod durations;
+pub(crate) mod gauge;
 pub(crate) mod pulse;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use super::counters::{Gauge, Proto, Shared};
+use super::gauge::Gauge;
 
 /// One for each shard. Numbers of clients and those turned away stand in that of the first.
 #[derive(Debug, Default)]
@@ -27,6 +27,13 @@ pub(crate) struct Pulse {
     pub(crate) pace: [Gauge; PACES],
 }
 
+impl Pulse {
+    /// Counts one more, and returns how many were numbered before it.
+    pub(super) fn count_client(&self) -> u64 {
+        self.clients.fetch_add(1, Relaxed)
+    }
+}
+
 /// What the system knows of the process.
 #[derive(Debug, Default)]
 pub(crate) struct Process {
@@ -34,32 +41,6 @@ pub(crate) struct Process {
     pub(crate) resident_bytes: Gauge,
     pub(crate) user_micros: Gauge,
     pub(crate) system_micros: Gauge,
-}
-
-impl Shared {
-    /// The number of a client that connects now: greater than that of each before it.
-    pub(crate) fn number_client(shared: &[Self]) -> u64 {
-        shared.first().map_or(0, |first| first.pulse().clients.fetch_add(1, Relaxed)) + 1
-    }
-
-    /// Says how many connections of clients were turned away so far.
-    pub fn tell_rejected(shared: &[Self], rejected: u64) {
-        if let Some(first) = shared.first() {
-            first.pulse().rejected.set(rejected);
-        }
-    }
-
-    /// Bytes received from clients, and sent to them.
-    pub(crate) fn client_bytes(&self) -> [u64; 2] {
-        let of = |bytes: &[Gauge]| {
-            bytes[Proto::Resp as usize].get() + bytes[Proto::Native as usize].get()
-        };
-        [of(&self.received), of(&self.sent)]
-    }
-
-    pub(crate) fn pulse(&self) -> &Pulse {
-        self.calls.pulse()
-    }
 }
 
 /// Of what INFO tells how much there was in a second: commands, bytes received and sent.

@@ -5,14 +5,22 @@ use std::sync::Arc;
 use piccolo_schema::arena::Arena;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::{ClusterId, NodeId};
-use piccolo_schema::link::{Item, Offer, Outcome, read};
-use piccolo_schema::time::Now;
+use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::link::{Item, Offer, Outcome, RequestKind, read};
+use piccolo_schema::time::{Moment, Now};
 
 use crate::measures::counters::Shared;
-use crate::shard::control::Control;
-use crate::shard::slots::sibling::Siblings;
-use crate::shard::stream::StreamKey;
-use crate::shard::{Shard, ShardConfig};
+use crate::shard::Shard;
+use crate::shard::clients::session::Door;
+use crate::shard::context::control::{Control, ShardConfig};
+use crate::shard::context::settings::Setting;
+use crate::shard::mesh::errand::Errand;
+use crate::shard::mesh::work::{Address, Asker, Head, Source, Work};
+use crate::shard::slots::plain::{Sibling, Siblings};
+use crate::shard::stream::{Party, StreamKey, Streams};
+
+/// No request has this number.
+pub(super) const NOBODY: Address = Address::Own(u64::MAX);
 
 /// The only shard of a node, in no cluster.
 pub(super) fn alone(me: NodeId, now: Now) -> Shard {
@@ -56,25 +64,20 @@ impl<'a> Second<'a> {
     pub(super) fn new(shard: &'a mut Shard) -> Self {
         Self { shard, looked: None }
     }
-
-    fn lookups(&self) -> u64 {
-        let lookups = &self.shard.counters.lookups;
-        lookups.hits + lookups.misses
-    }
 }
 
 impl Siblings for Second<'_> {
-    fn take(&mut self, index: u16) -> Option<&mut Shard> {
+    fn take(&mut self, index: u16) -> Option<Sibling<'_>> {
         assert_eq!(index, 1, "a shard has itself already");
         self.release();
-        self.looked = Some(self.lookups());
-        Some(self.shard)
+        self.looked = Some(lookups(self.shard));
+        Some(self.shard.as_sibling())
     }
 
     /// Its own thread may wait: for one command, and no longer.
     fn release(&mut self) {
-        let since = self.looked.take().unwrap_or_else(|| self.lookups());
-        assert!(self.lookups() - since <= 1, "{} commands", self.lookups() - since);
+        let since = self.looked.take().unwrap_or_else(|| lookups(self.shard));
+        assert!(lookups(self.shard) - since <= 1, "{} commands", lookups(self.shard) - since);
     }
 }
 
@@ -127,4 +130,38 @@ pub(super) fn leader(now: Now) -> Shard {
     let mut shard = alone(NodeId(1), now);
     shard.control(Control::Enter { cluster: ClusterId(7), create: true });
     shard
+}
+
+/// Keys that were looked for so far.
+pub(super) fn lookups(shard: &Shard) -> u64 {
+    let lookups = &shard.around.context.counters.lookups;
+    lookups.hits + lookups.misses
+}
+
+/// A new client at the client door.
+pub(super) fn connect(shard: &mut Shard) -> StreamKey {
+    shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client)
+}
+
+/// Keys of so many connections.
+pub(super) fn stream_keys(count: usize) -> Vec<StreamKey> {
+    let mut streams = Streams::new(Party::Client);
+    (0..count).map(|_| streams.open(|_| ())).collect()
+}
+
+/// Changes a setting in this shard alone.
+pub(super) fn configure(shard: &mut Shard, setting: &Setting) {
+    let Shard { console, clients, slots, around, .. } = shard;
+    console.run_errand(clients, slots, around, &Errand::Change(vec![setting.clone()]));
+}
+
+/// Work in the slot of `key` for a peer that waits for ever.
+pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> Work<'a> {
+    let (slot, source) = (slot_of(key), Source { node: NodeId(2), shard: 0 });
+    Work { head: Head { slot, kind, resp3: false, fence: 0, source, until: Moment::NEVER }, body }
+}
+
+/// Gives work to the slots of the first shard.
+pub(super) fn serve(shard: &mut Shard, address: Address, work: &Work<'_>) {
+    shard.slots.serve(&mut shard.around, work, Asker { shard: 0, address });
 }

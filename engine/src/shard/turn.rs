@@ -1,74 +1,167 @@
-//! One turn: the commands that came in, read in place, fetched, and executed in order.
+//! One turn: what comes after what, and the way of the commands that came in.
 
-use crate::measures::calls::{CallResult, OTHER};
-use crate::measures::counters::{Counters, Proto};
-use crate::measures::pulse::Pulse;
-use crate::resp::parse::Parser;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use piccolo_schema::time::Moment;
+
+use crate::measures::durations::Path;
 use crate::resp::{Args, Span};
 use crate::shard::Shard;
-use crate::shard::clients::batch::{BATCH_COMMANDS, Batch, Item};
-use crate::shard::clients::session::{Pause, ReplyMode, Session};
-use crate::shard::slots::sibling::{Call, Ground, Siblings, run_there};
-use crate::shard::stream::{Role, Stream, StreamKey};
-use crate::store::HELD_BYTES_MIN;
+use crate::shard::around::Around;
+use crate::shard::clients::batch::{Batch, Item};
+use crate::shard::clients::connection::Connection;
+use crate::shard::clients::dispatch::{Fate, Invocation};
+use crate::shard::console::dialogue::Dialogue;
+use crate::shard::context::Context;
+use crate::shard::peers::LinkNews;
+use crate::shard::slots::plain::{NoSiblings, Siblings};
+use crate::shard::stream::StreamKey;
+
+/// Time between looks at what changes slowly: links, sessions, expiry.
+pub(super) const TEND: Duration = Duration::from_millis(50);
 
 /// Commands of one connection in one turn at most, so that others get theirs.
 const TURN_COMMANDS: usize = 1024;
 
 impl Shard {
-    /// Executes what came in on the connections marked ready.
-    pub(super) fn run_sessions(&mut self, siblings: &mut dyn Siblings) {
-        let mut batch = std::mem::take(&mut self.kept.batch);
-        let mut again = Vec::new();
-        let mut ready =
-            std::mem::replace(&mut self.streams.ready, std::mem::take(&mut self.kept.ready));
-        for key in ready.drain(..) {
-            let Some(stream) = self.streams.get_mut(key) else { continue };
-            stream.ready = false;
-            let Stream { inbox, role: Role::Client(session), .. } = stream else { continue };
-            if session.is_native(inbox.unread()) {
-                self.run_native(key);
+    /// Does everything that can be done now, without other shards.
+    pub fn turn(&mut self) {
+        self.turn_beside(&mut NoSiblings);
+    }
+
+    /// Does everything that can be done now, plain commands at siblings included, if they are free.
+    pub fn turn_beside(&mut self, siblings: &mut dyn Siblings) {
+        self.clients.begin_turn(&self.around.context);
+        self.run_commands(siblings);
+        self.clients.tend_requests(&mut self.slots, &mut self.around);
+        if self.around.context.now.moment.since(self.tended) >= TEND {
+            self.tend();
+        }
+        self.maintenance.turn(&mut self.slots, &mut self.around);
+        self.slots.tend_busy(&mut self.around);
+        self.pass_up();
+        self.clients.run_tasks(&mut self.slots, &mut self.around);
+        self.clients.tend_fetches(&mut self.around);
+        self.around.peers.write(&mut self.around.context);
+        self.pass_up();
+        self.clients.end_turn(&self.slots, &mut self.around);
+        self.slots.bury();
+        let context = &mut self.around.context;
+        self.maintenance.publish(&mut self.slots, context);
+        context.published().publish(&context.counters);
+    }
+
+    /// Looks at what changes slowly.
+    #[cold]
+    fn tend(&mut self) {
+        self.tended = self.around.context.now.moment;
+        self.batch.shrink();
+        self.around.peers.tend(&mut self.around.context);
+        self.pass_up();
+        let Self { clients, maintenance, slots, around, .. } = self;
+        clients.tend(slots, around);
+        let roll = around.peers.call_roll(&around.context);
+        for node in &roll.fallen {
+            clients.ask_elsewhere(around, *node);
+        }
+        maintenance.tend(slots, around, &roll);
+        around.context.tend_pulse();
+        around.context.published().publish_rest(&around.context.counters);
+    }
+
+    /// Gives what lower parts have left in their lists to those that it is for.
+    #[inline]
+    pub(super) fn pass_up(&mut self) {
+        if !self.around.peers.news.is_empty() {
+            self.pass_link_news_up();
+        }
+        self.clients.take_own_answers(&mut self.slots, &mut self.around);
+        if !self.slots.marks.events.is_empty() {
+            self.maintenance.take_events(&mut self.slots, &self.around);
+        }
+    }
+
+    #[cold]
+    fn pass_link_news_up(&mut self) {
+        let Self { clients, slots, around, .. } = self;
+        while let Some(news) = around.peers.news.pop_front() {
+            match news {
+                LinkNews::Opened(node, lane) => slots.link_opened(around, node, lane),
+                LinkNews::Lost(node, lane) => clients.link_lost(around, node, lane),
+            }
+        }
+    }
+
+    /// Tells how long the last turn took, with all that the caller did for it: no command that was
+    /// read and answered in it took longer, from the read of its bytes to the write of its reply.
+    #[inline]
+    pub fn turn_took(&mut self, took: Duration) {
+        let took = took.as_secs() * 1_000_000 + u64::from(took.subsec_micros());
+        let Context { counters, slowlog, now, .. } = &mut self.around.context;
+        let last_of = |key| self.clients.connections.get(key).map(Connection::last_sent);
+        slowlog.end_turn(counters, now.wall, took, last_of);
+        counters.busy += took;
+        let at_once = counters.commands.saturating_sub(counters.asked);
+        let commands = at_once.saturating_sub(counters.timed);
+        if commands > 0 {
+            counters.timed = at_once;
+            counters.durations[Path::Local as usize].add(took, commands);
+        }
+    }
+
+    /// When the shard wants its next turn though nothing comes in.
+    pub fn deadline(&self) -> Moment {
+        let Around { context, peers, .. } = &self.around;
+        let now = context.now.moment;
+        let own = if peers.goes_on() { now } else { self.tended + TEND };
+        own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
+    }
+
+    /// Executes what came in on the connections that are marked ready.
+    fn run_commands(&mut self, siblings: &mut dyn Siblings) {
+        let mut batch = std::mem::take(&mut self.batch);
+        // Who is marked meanwhile is read in the next turn.
+        for _ in 0..self.clients.connections.ready() {
+            let Some(client) = self.clients.connections.pop_ready() else { continue };
+            let key = client.key;
+            if client.session.is_native(client.inbox.unread()) {
+                self.clients.run_native(&mut self.slots, &mut self.around, key);
                 continue;
             }
             let mut taken = 0;
-            loop {
-                let (read, whole) = self.read_commands(key, &mut batch);
-                taken += read;
-                if whole {
-                    break;
-                }
+            while let (read, false) =
+                self.clients.read_commands(&self.slots, &self.around.context, key, &mut batch)
+            {
                 // The batch is full: execute it, then read on.
                 self.run_batch(&mut batch, siblings);
+                taken += read;
                 if taken >= TURN_COMMANDS {
-                    again.push(key);
+                    self.clients.connections.mark_ready(key);
                     break;
                 }
             }
         }
         self.run_batch(&mut batch, siblings);
-        (self.kept.batch, self.kept.ready) = (batch, ready);
-        for key in again {
-            self.streams.mark_ready(key);
-        }
+        self.batch = batch;
     }
 
     /// Touches what the batch will need, then executes it in order.
     fn run_batch(&mut self, batch: &mut Batch, siblings: &mut dyn Siblings) {
-        self.fetch(batch.keys_here());
-        if self.shards > 1 {
-            self.fetch_there(batch, siblings);
+        self.slots.prefetch(batch.keys_here());
+        if self.around.context.shards > 1 {
+            let keys = batch.keys().map(|keyed| (keyed.slot, keyed.hash));
+            self.slots.prefetch_at_siblings(&self.around.context, &keys, siblings);
         }
         let mut begin = 0;
         for (stream, end) in batch.streams.drain(..) {
             self.run_items(stream, &batch.items[begin..end], &batch.spans, siblings);
             begin = end;
-            if self.streams.budget.is_overdrawn {
-                self.tend_budget();
-            }
+            self.clients.keep_budget(&self.slots, &mut self.around);
         }
         batch.items.clear();
         batch.spans.clear();
-        self.run_tasks();
+        self.clients.run_tasks(&mut self.slots, &mut self.around);
     }
 
     /// Executes the commands of one connection. Those behind one that pauses it are read again
@@ -80,252 +173,61 @@ impl Shard {
         spans: &[Span],
         siblings: &mut dyn Siblings,
     ) {
-        if self.is_paused(key) {
+        if self.clients.is_paused(key) {
             // Another connection's command has ended it.
-            return self.restart_parser(key, 0);
+            return self.clients.restart_parser(&self.around.context, key, 0);
         }
-        let long = |item: &Item| (item.end - item.start) as usize >= HELD_BYTES_MIN;
-        let lent = items.iter().any(long).then(|| self.lend(key));
+        let lent =
+            items.iter().any(Item::is_long).then(|| self.clients.lend(&mut self.around, key));
         // Whether there can be room for what is long is for the whole shard to say.
-        let is_plain = lent.is_none() || !self.eviction.policy.evicts();
+        let is_plain = lent.is_none() || !self.around.context.memory.policy.evicts();
         let mut done = 0;
         while done < items.len() {
             if is_plain {
-                done += self.run_while_plain(key, &items[done..], spans, siblings);
+                let (Self { clients, slots, around, .. }, rest) = (&mut *self, &items[done..]);
+                done += clients.run_while_plain(slots, around, key, rest, spans, siblings);
             }
             let Some(item) = items.get(done) else { break };
             let waits = !self.run_odd(key, item, spans);
             done += usize::from(!waits);
-            if waits || self.is_paused(key) {
+            if waits || self.clients.is_paused(key) {
                 // It may have begun to read what is not executed now.
-                self.restart_parser(key, done);
+                self.clients.restart_parser(&self.around.context, key, done);
                 break;
             }
         }
         if let Some(last) = items[..done].last() {
-            self.consume(key, (last.start, last.end));
+            self.clients.consume(&mut self.around.context, key, last);
         }
         if let Some(opened) = lent {
-            self.kept.lender.close(opened);
-            self.take_back(key);
+            self.clients.take_back(&mut self.around, key, opened);
         }
     }
 
-    /// Lends the memory of a connection's long commands to whoever executes them. Returns what
-    /// closes the lender.
-    #[cold]
-    fn lend(&mut self, key: StreamKey) -> usize {
-        let memory = self.streams.get_mut(key).and_then(|stream| stream.inbox.lend());
-        self.kept.lender.open(memory.unwrap_or_default())
-    }
-
-    #[cold]
-    fn take_back(&mut self, key: StreamKey) {
-        if let Some(stream) = self.streams.get_mut(key) {
-            stream.inbox.take_back();
-        }
-    }
-
-    /// The commands of a connection are done, up to the end of the one that lies at `last`.
-    fn consume(&mut self, key: StreamKey, last: (u32, u32)) {
-        // It may have ended its own connection.
-        self.slowlog.saw(key);
-        if let Some(stream) = self.streams.get_mut(key) {
-            if stream.inbox.is_long() {
-                self.room.leave(key);
-            }
-            let (start, end) = (last.0 as usize, last.1 as usize);
-            stream.inbox.consume_command((start, end));
-            self.streams.mark_dirty(key);
-        }
-    }
-
-    /// What was read behind so many commands is read again: next time about as many are read.
-    fn restart_parser(&mut self, key: StreamKey, done: usize) {
-        let limits = self.limits;
-        if let Some(session) = self.streams.session(key) {
-            session.parser = Parser::new(limits);
-            session.ahead = done.clamp(1, BATCH_COMMANDS) as u8;
-        }
-    }
-
-    fn is_paused(&self, key: StreamKey) -> bool {
-        let Some(stream) = self.streams.get(key) else { return true };
-        // What a client sent behind QUIT is not executed.
-        let Role::Client(session) = &stream.role else { return true };
-        stream.closing || session.pause != Pause::No
-    }
-
-    /// Executes commands for as long as each is plain, here or in a sibling that can be had.
-    /// Returns how many.
-    fn run_while_plain(
-        &mut self,
-        key: StreamKey,
-        items: &[Item],
-        spans: &[Span],
-        siblings: &mut dyn Siblings,
-    ) -> usize {
-        let Some(stream) = self.streams.get_mut(key) else { return items.len() };
-        let Stream { inbox, outbox, role: Role::Client(session), .. } = stream else {
-            return items.len();
-        };
-        if !is_open(session) {
-            return 0;
-        }
-        let (unread, mut last) = (inbox.unread(), None);
-        let mut done = 0;
-        for item in items {
-            let (Some(keyed), Ok(command)) = (item.keyed, &item.command) else { break };
-            if outbox.is_full() {
-                break;
-            }
-            let args = Args::new(unread, item.spans_of(spans))
-                .with_hash(u16::from(command.keys.first), keyed.hash);
-            let call = Call {
-                command,
-                args,
-                hasher: self.hasher,
-                value_bytes_max: self.eviction.value_bytes_max,
-                lender: &self.kept.lender,
-            };
-            let start = outbox.bytes.len();
-            let mut reply = outbox.reply(session.resp3);
-            let plain = if let Some(place) = keyed.place {
-                let ground = Ground {
-                    slot: keyed.slot,
-                    seat: &mut self.seats[place as usize],
-                    members: &self.members,
-                    counters: &mut self.counters,
-                    bytes_max: self.bytes_max,
-                    policy: self.eviction.policy,
-                    now: self.now,
-                };
-                ground.run(&call, &mut reply)
-            } else {
-                let whose = (self.cluster, self.now);
-                let there = self.share.sibling_of(keyed.slot);
-                there.is_some_and(|at| {
-                    run_there(siblings, (at, keyed.slot), whose, &call, &mut reply)
-                })
-            };
-            if !plain {
-                break;
-            }
-            match outbox.bytes.get(start) {
-                Some(b'-') => {
-                    self.counters.calls.count_error(command.number, &outbox.bytes[start..]);
-                }
-                _ => self.counters.calls.count_ok(command.number),
-            }
-            (done, last) = (done + 1, Some(*command));
-        }
-        if let Some(command) = last {
-            self.counters.commands += done as u64;
-            session.last_command = command.name;
-            session.active = self.now.moment;
-            session.read_further();
-        }
-        done
-    }
-
-    /// Executes one command or sends it on. Returns false if it has to wait: it is read again.
+    /// Executes one command that is not plain, or sends it on. Returns false if it has to wait: it
+    /// is read again.
+    #[inline(never)]
     fn run_odd(&mut self, key: StreamKey, item: &Item, spans: &[Span]) -> bool {
-        let Some(stream) = self.streams.get_mut(key) else { return true };
-        let Stream { inbox, outbox, role: Role::Client(session), .. } = stream else {
-            return true;
+        let Self { console, clients, slots, around, .. } = self;
+        let (command, inbox) = match clients.begin_command(&mut around.context, key, item) {
+            ControlFlow::Continue(begun) => begun,
+            ControlFlow::Break(done) => return done,
         };
-        if outbox.is_full() {
-            // Read again once the client has taken some.
-            return false;
-        }
-        session.active = self.now.moment;
-        session.ahead = session.ahead.saturating_mul(2);
-        let command = match &item.command {
-            Ok(command) => *command,
-            Err(text) => {
-                if !text.is_empty() {
-                    let told = session.refuse(text);
-                    self.say(key, |reply| reply.error(&told));
-                    self.counters.calls.count(OTHER, CallResult::Error);
-                    self.end_skip(key);
-                }
-                if item.fatal {
-                    self.close_after_replies(key);
-                }
-                return true;
-            }
-        };
-        session.last_command = command.name;
-        (session.calling, session.said) = (Some(command.number), CallResult::Ok);
-        // Taken out for as long as arguments point into it.
-        let inbox = std::mem::take(inbox);
         let args = Args::new(inbox.unread(), item.spans_of(spans));
         let body = &inbox.unread()[item.start as usize..item.end as usize];
-        let done =
-            self.run_session_item(key, command, &args, item.keyed.map(|keyed| keyed.slot), body);
-        if let Some(stream) = self.streams.get_mut(key) {
-            stream.inbox = inbox;
-        }
-        if done {
-            self.counters.commands += 1;
-            self.count_call(key);
-            self.end_skip(key);
-        }
-        done
+        let slot = item.keyed.map(|keyed| keyed.slot);
+        let call = Invocation { key, command, args, slot, body };
+        let taken = match clients.dispatch(slots, around, &call) {
+            Fate::Taken => true,
+            Fate::Waits => false,
+            Fate::ForConsole(which) => {
+                let mut dialogue = Dialogue { key, console, clients, slots, around };
+                dialogue.answer(which, &call.args, body.len())
+            }
+        };
+        clients.end_command(&mut around.context, key, inbox, taken);
+        taken
     }
-
-    /// Counts the command just run, unless it is counted once its answer comes.
-    fn count_call(&mut self, key: StreamKey) {
-        if let Some(session) = self.streams.session(key)
-            && let Some(number) = session.calling.take()
-        {
-            let result = session.said;
-            self.counters.calls.count(number, result);
-        }
-    }
-
-    /// CLIENT REPLY SKIP covers the one command after it, whatever becomes of that.
-    fn end_skip(&mut self, key: StreamKey) {
-        if let Some(session) = self.streams.session(key) {
-            session.reply_mode = match session.reply_mode {
-                ReplyMode::Skip => ReplyMode::Skipping,
-                ReplyMode::Skipping => ReplyMode::On,
-                mode => mode,
-            };
-        }
-    }
-
-    /// Tells others what has changed.
-    pub(super) fn publish(&mut self) {
-        self.count_slots();
-        let shared = &self.shared[usize::from(self.index)];
-        shared.slots_moving.set(self.moves.len() as u64);
-        shared.slots_waiting.set(self.queue.waiting() as u64);
-        shared.publish(&self.counters, self.requests.len() as u64);
-    }
-
-    /// Looks at what is measured rather than counted.
-    pub(super) fn tend_pulse(&mut self) {
-        let Counters { commands, received, sent, .. } = &self.counters;
-        let of_clients =
-            |bytes: &[u64]| bytes[Proto::Resp as usize] + bytes[Proto::Native as usize];
-        let counts = [*commands, of_clients(received), of_clients(sent)];
-        let paces = self.counters.calls.pace.sample(self.now.moment, counts);
-        let bytes: u64 = self.shared.iter().map(|shared| shared.bytes.get()).sum();
-        let Pulse { pace, bytes_peak, .. } = self.shared[usize::from(self.index)].pulse();
-        bytes_peak.set(bytes.max(bytes_peak.get()));
-        for (gauge, pace) in pace.iter().zip(paces.into_iter().flatten()) {
-            gauge.set(pace);
-        }
-    }
-}
-
-/// Whether nothing is out on a connection, and it wants each reply at once.
-fn is_open(session: &Session) -> bool {
-    session.authenticated
-        && session.pending.is_empty()
-        && session.transaction.is_none()
-        && session.reply_mode == ReplyMode::On
 }
 
 #[cfg(test)]

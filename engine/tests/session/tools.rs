@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use piccolo_engine::shard::{Door, Shard, ShardConfig, Shared};
+use piccolo_engine::shard::{Door, Newcomer, Shard, ShardConfig, Shared};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
@@ -76,7 +76,7 @@ fn what_the_driver_says_of_the_process_is_told() {
     let mut shard = Shard::new(ShardConfig::new(0, NodeId(1), shared.clone()), now);
     let address = ([127, 0, 0, 1], 5).into();
     let local = ([127, 0, 0, 1], 7379).into();
-    let client = shard.accept((address, local), Door::Client, 9);
+    let client = shard.accept(Newcomer { address, local, door: Door::Client, descriptor: 9 });
     shard.tell_process([77, 3 << 20, 2_000_000, 250_000]);
     let mut node = Node { shard, client, now };
     Shared::tell_rejected(&shared, 5);

@@ -71,7 +71,7 @@ fn full_copies_are_the_same_and_below_their_limit_whoever_crashes() {
         let fits = |bytes: &u64| (LIMIT / 10 * 8..LIMIT / 10 * 11).contains(bytes);
         assert!(held.iter().all(fits), "{held:?}\n{}", world.describe());
         for slot in Slot::all() {
-            let held = |host: usize| world.life(host).shards[0].shard.probe_contents(slot);
+            let held = |host: usize| world.life(host).shards[0].shard.probe().contents(slot);
             let held = [0, 1, 2].map(held);
             assert!(held[1] == held[0] && held[2] == held[0], "{slot}: {held:?}");
         }

@@ -56,7 +56,7 @@ fn a_learner_that_stands_still_in_the_middle_of_a_snapshot_misses_nothing() {
         let stands: Vec<_> = (0..3)
             .map(|host| {
                 let shard = &world.life(host).shards[0].shard;
-                (shard.probe_slot(slot).unwrap().last, shard.probe_contents(slot))
+                (shard.probe().slot(slot).unwrap().last, shard.probe().contents(slot))
             })
             .collect();
         assert!(stands.iter().all(|stand| *stand == stands[0]), "{slot}: {stands:?}");
@@ -107,7 +107,7 @@ fn work_that_nobody_waits_for_takes_no_memory() {
         let mut held = Vec::new();
         for _ in 0..6 {
             world.run(10 * SECOND);
-            held.push(world.life(0).shards[0].shard.probe_held_in_vain());
+            held.push(world.life(0).shards[0].shard.probe().held_in_vain());
         }
         assert!(held.iter().all(|bytes| *bytes < 1 << 20), "bytes held in vain: {held:?}");
     });
@@ -126,7 +126,7 @@ fn nobody_goes_on_beside_a_leader_that_it_supports() {
         let led: Vec<Slot> = Slot::all()
             .filter(|slot| wished[slot.index()] == Some(1))
             .filter(|slot| {
-                let config = life.shards[0].shard.probe_slot(*slot).unwrap().config;
+                let config = life.shards[0].shard.probe().slot(*slot).unwrap().config;
                 config.voters[0] == first
             })
             .collect();
@@ -143,7 +143,7 @@ fn nobody_goes_on_beside_a_leader_that_it_supports() {
             let now = world.time.now;
             let life = world.life(host);
             let now = life.clock(now).moment;
-            let probe = life.shards[0].shard.probe_slot(slot);
+            let probe = life.shards[0].shard.probe().slot(slot);
             probe.is_some_and(|probe| probe.serves && probe.leased_until > now)
         };
         while world.time.now < until {
@@ -219,7 +219,7 @@ fn a_transaction_that_writes_more_than_a_frame_takes_reaches_the_followers() {
         world.quiet_clients();
         let errors = &world.history.errors;
         assert!(errors.is_empty(), "{errors:#?}");
-        let held = |host: usize| world.life(host).shards[0].shard.probe_contents(slot);
+        let held = |host: usize| world.life(host).shards[0].shard.probe().contents(slot);
         let held = [0, 1, 2].map(held);
         assert!(held[0] != 0 && held[1] == held[0] && held[2] == held[0]);
     });

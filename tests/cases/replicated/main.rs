@@ -181,7 +181,7 @@ fn served_under_a_lease(world: &mut World, host: usize) -> usize {
     let life = world.life(host);
     let now = life.clock(now).moment;
     let shards = life.shards.iter().map(|desk| &desk.shard);
-    let probes = shards.flat_map(|shard| shard.probe_slots().map(|slot| shard.probe_slot(slot)));
+    let probes = shards.flat_map(|shard| Slot::all().map(|slot| shard.probe().slot(slot)));
     probes.flatten().filter(|probe| probe.serves && probe.leased_until > now).count()
 }
 
@@ -190,7 +190,7 @@ fn copies_at(world: &mut World, host: usize) -> usize {
     let life = world.life(host);
     let me = life.node.me();
     let shards = life.shards.iter().map(|desk| &desk.shard);
-    let probes = shards.flat_map(|shard| shard.probe_slots().map(|slot| shard.probe_slot(slot)));
+    let probes = shards.flat_map(|shard| Slot::all().map(|slot| shard.probe().slot(slot)));
     probes.flatten().filter(|probe| probe.config.has_voter(me)).count()
 }
 
@@ -220,7 +220,7 @@ fn a_limit_of_bytes_holds_up_moves_and_no_copies_that_are_lacking() {
         world.start(4, &Begin::Join(vec![0, 1, 2, 3]));
         world.run(15 * SECOND);
         let lives = world.hosts.iter().filter_map(|host| host.life.as_ref());
-        let moves = lives.flat_map(|life| &life.shards).map(|desk| desk.shard.probe_moves());
+        let moves = lives.flat_map(|life| &life.shards).map(|desk| desk.shard.probe().moves());
         assert!(moves.sum::<usize>() > 0, "{}", world.describe());
         world.checkers.slow = true;
         let victim = world.time.below(4);

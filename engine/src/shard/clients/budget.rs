@@ -6,28 +6,24 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use super::session::{Queued, Transaction};
-use crate::allocator;
 use crate::measures::counters::Shared;
 use crate::resp::reply::REPLY_BYTES_MAX;
-use crate::shard::Shard;
-use crate::shard::control::Action;
-use crate::shard::stream::{Role, Stream};
+
+/// Too little memory for what clients queue.
+pub(crate) const QUEUE_OUT_OF_MEMORY: &str =
+    "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// Bytes for all clients of a node that may hold as many entries as it can.
 const BYTES_UNLIMITED: usize = 1 << 30;
 
-/// The same at least, however little it may hold: eight clients that use up what each may have.
+/// Bytes for them however little it may hold: eight clients that use up what each may have.
 const BYTES_LEAST: usize = REPLY_BYTES_MAX;
 
 /// Bytes for entries of which clients get one.
 const ENTRIES_SHARE: usize = 8;
 
 /// Bytes of one client from which on they are counted: many have less, and then it is little.
-pub(crate) const COUNTED_BYTES_MIN: usize = 16 << 10;
-
-/// Bytes that a command queued by MULTI takes beside its own.
-const QUEUED_BYTES: usize = size_of::<Queued>() + 16;
+pub(super) const COUNTED_BYTES_MIN: usize = 16 << 10;
 
 /// Bytes that clients or entries have given back for which the system is told so: that looks at all
 /// memory of the shard.
@@ -82,7 +78,7 @@ impl Budget {
     }
 
     /// Bytes that the clients of all shards have.
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.shared.iter().map(|shared| shared.clients_bytes.get() as usize).sum()
     }
 
@@ -99,7 +95,7 @@ impl Budget {
     }
 
     /// Counts so many bytes in place of those that `charge` has counted.
-    pub(crate) fn charge(&mut self, charge: &mut Option<Charge>, bytes: usize) {
+    pub(super) fn charge(&mut self, charge: &mut Option<Charge>, bytes: usize) {
         let before = charge.as_ref().map_or(0, |charge| charge.bytes);
         if bytes == 0 {
             *charge = None;
@@ -113,7 +109,7 @@ impl Budget {
 
     /// Whether the system is to be told now what clients have given back, and entries, of which
     /// there are so many bytes left. Says so once.
-    fn is_to_give_back(&mut self, held: usize, now: Moment) -> bool {
+    pub(super) fn is_to_give_back(&mut self, held: usize, now: Moment) -> bool {
         self.held_most = self.held_most.max(held);
         let freed = self.freed + self.held_most - held;
         let due = freed >= FREED_BYTES_MIN && now.since(self.told) >= GIVE_BACK;
@@ -146,97 +142,20 @@ impl Drop for Charge {
     }
 }
 
-impl Transaction {
-    /// Bytes that it takes, about.
-    pub(crate) fn kept_bytes(&self) -> usize {
-        self.bytes + self.commands.len() * QUEUED_BYTES
-    }
-
-    /// EXEC will refuse: what was queued is of no use any more.
-    pub(crate) fn fail(&mut self) {
-        *self = Self { failed: true, ..Self::default() };
-    }
-}
-
-impl Stream {
-    /// Bytes of replies that a client has not read.
-    fn unread_bytes(&self) -> usize {
-        match &self.role {
-            Role::Client(session) => {
-                self.outbox.own_bytes() + session.ready_bytes() + self.gathered_bytes
-            }
-            Role::Inlink(_) | Role::Outlink(_) => 0,
-        }
-    }
-
-    /// Bytes that are kept for a client, if those are many.
-    pub(crate) fn kept_bytes(&self) -> usize {
-        let Role::Client(session) = &self.role else { return 0 };
-        let queued = session.transaction.as_ref().map_or(0, Transaction::kept_bytes);
-        let bytes = self.unread_bytes() + queued + session.watched.kept_bytes();
-        if bytes < COUNTED_BYTES_MIN { 0 } else { bytes }
-    }
-}
-
-impl Shard {
-    /// Sees to it that all clients together have no more than there is for them: the one that has
-    /// left most unread is cut off. If that one belongs to another shard, it is cut off there.
-    #[cold]
-    pub(crate) fn tend_budget(&mut self) {
-        loop {
-            // Anew for each one cut off: what it shared is now the others'.
-            self.streams.count_all();
-            self.streams.budget.is_overdrawn = false;
-            let unread = self.streams.iter().map(|stream| (stream.unread_bytes(), stream.key));
-            let most = unread.max();
-            let shared = &self.shared;
-            let told = most.map_or(0, |(most, _)| most as u64);
-            shared[usize::from(self.index)].clients_bytes_most.set(told);
-            let Some((most, key)) = most else { break };
-            let others = shared.iter().map(|shared| shared.clients_bytes_most.get()).max();
-            let budget = &self.streams.budget;
-            if most == 0 || budget.bytes() <= budget.bytes_max() || others > Some(most as u64) {
-                break;
-            }
-            let bytes_max = budget.bytes_max();
-            let Some(session) = self.streams.session(key) else { break };
-            let warning = format!(
-                "client {} has left {most} bytes of replies unread, more than any other, and all \
-                 clients have more than {bytes_max} between them: cut off",
-                session.address
-            );
-            self.actions.push_back(Action::Warn(warning));
-            self.counters.cut_off += 1;
-            self.hang_up(key);
-        }
-        // What was deleted at once is dropped in steps.
-        let held = self.counters.tally.bytes();
-        if self.reclaim.graves.is_empty()
-            && self.streams.budget.is_to_give_back(held, self.now.moment)
-        {
-            allocator::give_back();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use piccolo_schema::time::Now;
 
     use super::*;
-    use crate::shard::clients::session::Door;
+
     use crate::shard::stream::StreamKey;
-    use crate::shard::task;
-    use crate::shard::testing::leader;
+    use crate::shard::testing::{connect, leader};
+    use crate::shard::{Shard, task};
 
     fn shard() -> Shard {
         let mut shard = leader(Now::default());
-        shard.streams.budget.bytes_given = Some(4 << 20);
+        shard.clients.connections.budget.bytes_given = Some(4 << 20);
         shard
-    }
-
-    fn accept(shard: &mut Shard) -> StreamKey {
-        shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client)
     }
 
     fn say(shard: &mut Shard, client: StreamKey, command: &[&[u8]]) -> Vec<u8> {
@@ -247,20 +166,21 @@ mod tests {
     }
 
     fn counted(shard: &Shard) -> u64 {
-        shard.shared[0].clients_bytes.get()
+        shard.around.context.shared[0].clients_bytes.get()
     }
 
     #[test]
     fn who_has_left_most_unread_is_cut_off_when_all_have_too_much() {
         let mut shard = shard();
-        let clients = [(); 8].map(|()| accept(&mut shard));
+        let clients = [(); 8].map(|()| connect(&mut shard));
         say(&mut shard, clients[0], &[b"SET", b"k", &vec![b'x'; 100_000]]);
         let get = task::command(&[b"GET", b"k"]);
         for (client, times) in clients.iter().zip([2, 1, 15, 1, 9, 1, 9, 1]) {
             shard.received(*client, &get.repeat(times));
             shard.turn();
         }
-        let there = |shard: &Shard| clients.map(|client| shard.streams.get(client).is_some());
+        let there =
+            |shard: &Shard| clients.map(|client| shard.clients.connections.get(client).is_some());
         assert_eq!(there(&shard), [true; 8]);
         shard.received(clients[1], &get.repeat(4));
         shard.turn();
@@ -279,7 +199,7 @@ mod tests {
     #[test]
     fn who_shares_old_values_is_cut_off_and_who_reads_a_stored_one_is_not() {
         let mut shard = shard();
-        let [writer, first, second] = [(); 3].map(|()| accept(&mut shard));
+        let [writer, first, second] = [(); 3].map(|()| connect(&mut shard));
         let get = task::command(&[b"GET", b"k"]);
         let value = vec![b'x'; 1 << 20];
         say(&mut shard, writer, &[b"SET", b"k", &value]);
@@ -287,7 +207,7 @@ mod tests {
             shard.received(client, &get.repeat(20));
             shard.turn();
         }
-        shard.tend_budget();
+        shard.clients.tend_budget(&shard.slots, &mut shard.around);
         assert!(counted(&shard) < 100_000, "{} bytes of what is stored", counted(&shard));
         let mut write_over = || {
             for _ in 0..3 {
@@ -297,8 +217,8 @@ mod tests {
                 }
                 shard.turn();
             }
-            shard.tend_budget();
-            [first, second].map(|client| shard.streams.get(client).is_some())
+            shard.clients.tend_budget(&shard.slots, &mut shard.around);
+            [first, second].map(|client| shard.clients.connections.get(client).is_some())
         };
         assert_eq!(write_over(), [true; 2], "3 MiB between them");
         assert_eq!(write_over(), [false; 2], "6 MiB, and each had all of them");
@@ -307,7 +227,7 @@ mod tests {
     #[test]
     fn what_multi_queues_is_refused_when_all_have_too_much_and_then_given_back() {
         let mut shard = shard();
-        let clients = [(); 4].map(|()| accept(&mut shard));
+        let clients = [(); 4].map(|()| connect(&mut shard));
         let value = vec![b'x'; 900_000];
         let mut said = Vec::new();
         for client in clients {
@@ -326,7 +246,7 @@ mod tests {
     #[test]
     fn keys_are_watched_until_all_have_too_much() {
         let mut shard = shard();
-        let [client, other] = [(); 2].map(|()| accept(&mut shard));
+        let [client, other] = [(); 2].map(|()| connect(&mut shard));
         let keys: Vec<_> = (0..40).map(|at| [&[at][..], &vec![b'x'; 60_000]].concat()).collect();
         let mut watch = |client, keys: &[Vec<u8>]| {
             let words: Vec<&[u8]> =
@@ -360,7 +280,7 @@ mod tests {
     #[test]
     fn a_reply_is_not_longer_than_it_may_be() {
         let mut shard = leader(Now::default());
-        let client = accept(&mut shard);
+        let client = connect(&mut shard);
         say(&mut shard, client, &[b"SET", b"k", &vec![b'x'; 200_000]]);
         let mut keys = vec![&b"k"[..]; 10_001];
         keys[0] = b"MGET";
@@ -369,7 +289,7 @@ mod tests {
         assert!(told.starts_with(b"-ERR the reply is longer than 536870912"), "{}", told.len());
         shard.sent(client, told.len());
         // On several slots the limit is what all clients may have.
-        shard.streams.budget.bytes_given = Some(4 << 20);
+        shard.clients.connections.budget.bytes_given = Some(4 << 20);
         let mut few = keys[..30].to_vec();
         few.push(b"other");
         let told = say(&mut shard, client, &few);

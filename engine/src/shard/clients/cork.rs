@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use super::session::State;
-use crate::shard::Shard;
-use crate::shard::stream::{Role, Stream, StreamKey};
+use super::connection::{Connection, Connections};
+use crate::shard::stream::StreamKey;
 
 /// Time that a reply waits at most, for a sibling that is busy.
 const PATIENCE: Duration = Duration::from_millis(1);
@@ -21,58 +20,66 @@ const PATIENCE: Duration = Duration::from_millis(1);
 const BYTES_MAX: usize = 16 << 10;
 
 /// When each connection whose replies wait is to be written to at the latest, in that order.
-pub(crate) type Corks = VecDeque<(Moment, StreamKey)>;
+#[derive(Debug, Default)]
+pub(super) struct Corks(VecDeque<(Moment, StreamKey)>);
 
-impl Stream {
-    /// Whether its replies may wait for the one behind them.
-    fn may_wait(&self) -> bool {
-        let Role::Client(session) = &self.role else { return false };
-        let next = session.pending.front().filter(|next| matches!(next.state, State::Waiting));
-        let soon = next.is_some_and(|next| next.asked.is_some_and(|asked| asked.soon));
-        let some = (1..BYTES_MAX).contains(&self.outbox.unsent_bytes());
-        soon && some && session.native.is_none() && !self.closing && !self.ended
-    }
-}
-
-impl Shard {
-    /// Connections with something to send, each once. Sending is up to the caller.
-    pub fn dirty(&mut self) -> Option<StreamKey> {
-        let now = self.now.moment;
-        while let Some(key) = self.streams.dirty.pop() {
-            let Some(stream) = self.streams.get_mut(key) else { return Some(key) };
-            stream.dirty = false;
+impl Corks {
+    /// A connection with something to send that does not wait.
+    #[inline]
+    pub(super) fn next_to_write(
+        &mut self,
+        connections: &mut Connections,
+        now: Moment,
+    ) -> Option<StreamKey> {
+        while let Some((key, stream)) = connections.pop_dirty() {
+            let Some(stream) = stream else { return Some(key) };
             let in_time = stream.corked.is_none_or(|since| now.since(since) < PATIENCE);
-            if !in_time || !stream.may_wait() {
+            if !in_time || !may_wait(stream) {
                 stream.corked = None;
                 return Some(key);
             }
             if stream.corked.is_none() {
                 stream.corked = Some(now);
-                self.streams.corks.push_back((now + PATIENCE, key));
+                self.0.push_back((now + PATIENCE, key));
             }
         }
-        self.forget_corks();
+        self.forget(connections);
         None
     }
 
     /// Whoever was let go meanwhile needs no turn.
-    fn forget_corks(&mut self) {
-        while let Some((_, key)) = self.streams.corks.front()
-            && self.streams.get(*key).is_none_or(|stream| stream.corked.is_none())
+    fn forget(&mut self, connections: &Connections) {
+        while let Some((_, key)) = self.0.front()
+            && connections.get(*key).is_none_or(|stream| stream.corked.is_none())
         {
-            self.streams.corks.pop_front();
+            self.0.pop_front();
         }
     }
 
     /// Lets go of replies that have waited long enough.
-    pub(crate) fn uncork(&mut self) {
-        while let Some((until, key)) = self.streams.corks.front().copied()
-            && until <= self.now.moment
+    #[inline]
+    pub(super) fn expire(&mut self, connections: &mut Connections, now: Moment) {
+        while let Some((until, key)) = self.0.front().copied()
+            && until <= now
         {
-            self.streams.corks.pop_front();
-            self.streams.mark_dirty(key);
+            self.0.pop_front();
+            connections.mark_dirty(key);
         }
     }
+
+    pub(super) fn deadline(&self) -> Moment {
+        self.0.front().map_or(Moment::NEVER, |(until, _)| *until)
+    }
+}
+
+/// Whether the replies of a connection may wait for the one behind them.
+#[inline]
+fn may_wait(stream: &Connection) -> bool {
+    stream.session.replies.next_comes_soon()
+        && (1..BYTES_MAX).contains(&stream.outbox.unsent_bytes())
+        && stream.session.native.is_none()
+        && !stream.closing
+        && !stream.ended
 }
 
 #[cfg(test)]
@@ -80,8 +87,8 @@ mod tests {
     use piccolo_schema::time::Now;
 
     use super::*;
-    use crate::shard::clients::session::Door;
-    use crate::shard::testing::{exchange, pair};
+    use crate::shard::Shard;
+    use crate::shard::testing::{connect, exchange, pair};
 
     /// `k1` lies in a slot of the first shard, `k` in one of the second.
     const PIPELINE: &[u8] = b"*2\r\n$6\r\nSTRLEN\r\n$2\r\nk1\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
@@ -92,7 +99,7 @@ mod tests {
 
     fn asked() -> ([Shard; 2], StreamKey) {
         let mut shards = pair(at(1_000_000));
-        let client = shards[0].accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
+        let client = connect(&mut shards[0]);
         shards[0].received(client, PIPELINE);
         shards[0].turn();
         assert_eq!(shards[0].output(client), b":0\r\n");

@@ -1,53 +1,45 @@
-//! Replies on their way to clients: in order, put together from answers where they are several.
+//! Replies on their way to clients, each into its place.
+//!
+//! A long value is held by its reply, not copied into it, if that is the reply to a GET that waits
+//! for nothing else. Any other reply has its values copied.
 
-use piccolo_schema::time::Moment;
-
-use super::session::{Asked, Pause, Pending, ReplyMode, ReplyTo, State};
+use super::Clients;
+use super::connection::Connection;
+use super::reply_order::{Asked, Pending, ReplyTo, State};
+use super::session::{Pause, ReplyMode};
+use crate::long::Long;
 use crate::measures::calls::CallResult;
-use crate::measures::durations::Path;
 use crate::resp::Reply;
-use crate::shard::Shard;
-use crate::shard::slots::dispatch::Destination;
-use crate::shard::stream::{Role, Stream, StreamKey};
-use crate::shard::task::{self, Task};
+use crate::shard::context::Context;
+use crate::shard::stream::StreamKey;
+use crate::shard::stream::outbox::Outbox;
 
-impl Shard {
+impl Clients {
     /// Takes a place in the order of a connection's replies.
-    pub(crate) fn expect_reply(
+    pub(super) fn expect_reply(
         &mut self,
+        context: &mut Context,
         key: StreamKey,
         state: State,
         asked: Option<Asked>,
     ) -> u64 {
-        let routes = self.routes.changes();
-        let Some(session) = self.streams.session(key) else { return 0 };
-        if session.pending.is_empty() {
-            session.routes_seen = routes;
-        }
+        let Some(session) = self.connections.session(key) else { return 0 };
         let mute = session.reply_mode != ReplyMode::On;
-        let ticket = session.push(state, asked, mute);
+        let ticket = session.replies.push(state, asked, mute);
         if let Some(number) = session.calling.take()
-            && let Some(pending) = session.pending.back_mut()
+            && let Some(pending) = session.replies.pending(ticket)
         {
-            pending.called = Some((number, self.now.moment));
-            self.counters.asked += 1;
+            pending.called = Some((number, context.now.moment));
+            context.counters.asked += 1;
         }
         ticket
     }
 
-    /// Counts a command whose reply has become known.
-    pub(crate) fn count_answered(&mut self, answered: Answered, result: CallResult) {
-        let Answered { called: Some((number, at)), path } = answered else { return };
-        self.counters.calls.count(number, result);
-        let took = self.now.moment.since(at).as_micros() as u64;
-        self.counters.durations[path as usize].add(took, 1);
-    }
-
     /// Gives a reply that is known now, in its place.
     pub(crate) fn say(&mut self, key: StreamKey, write: impl FnOnce(&mut Reply<'_>)) {
-        let Some(stream) = self.streams.get_mut(key) else { return };
-        let Stream { outbox, role: Role::Client(session), .. } = stream else { return };
-        if session.pending.is_empty() && session.reply_mode == ReplyMode::On {
+        let Some(stream) = self.connections.get_mut(key) else { return };
+        let Connection { outbox, session, .. } = stream;
+        if session.replies.is_empty() && session.reply_mode == ReplyMode::On {
             let start = outbox.bytes.len();
             write(&mut Reply::new(&mut outbox.bytes, session.resp3));
             session.said = CallResult::of(&outbox.bytes[start..]);
@@ -58,121 +50,173 @@ impl Shard {
             if session.reply_mode != ReplyMode::On {
                 return;
             }
-            session.push_ready(&bytes);
+            session.replies.push_ready(&bytes);
         }
-        self.streams.mark_dirty(key);
+        self.connections.mark_dirty(key);
+    }
+
+    pub(crate) fn say_error(&mut self, key: StreamKey, text: &str) {
+        self.say(key, |reply| reply.error(text));
     }
 
     /// Takes in the answer to a command of one of this shard's clients.
-    pub(crate) fn resolve(&mut self, key: StreamKey, ticket: u64, part: u32, answer: &[u8]) {
-        if self.tasks.orphans.contains_key(&(key, ticket)) {
-            return self.tasks.inputs.push_back((key, ticket, Some((part, answer.to_vec()))));
-        }
-        let Some(stream) = self.streams.get_mut(key) else { return };
-        let Stream { outbox, role: Role::Client(session), .. } = stream else { return };
-        let Some(pending) = session.pending(ticket) else { return };
-        match &mut pending.state {
+    pub(super) fn resolve(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
+        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(to.stream) else {
+            if self.tasks.is_orphan(to) {
+                self.tasks.feed(to, answer);
+            }
+            return;
+        };
+        let Some(pending) = session.replies.pending(to.ticket) else { return };
+        match pending.state {
             State::Waiting | State::Offered { .. } => {
-                let answered = Answered::of(pending);
-                session.answer(ticket, answer, &mut outbox.bytes);
-                self.count_answered(answered, CallResult::of(answer));
-                self.release(key);
+                pending.count(context, CallResult::of(answer));
+                if !session.is_next(to.ticket) {
+                    session.replies.make_ready(to.ticket, answer.to_vec());
+                } else if session.replies.pop_next(answer.len()) {
+                    outbox.bytes.extend_from_slice(answer);
+                }
+                self.release(to.stream);
             }
-            State::Task(_) => {
-                self.tasks.inputs.push_back((key, ticket, Some((part, answer.to_vec()))));
-            }
+            State::Task(_) => self.tasks.feed(to, answer),
             State::Ready(_) => {}
         }
     }
 
+    /// Takes in an answer that is just this long value.
+    #[cold]
+    pub(super) fn resolve_value(&mut self, context: &mut Context, to: ReplyTo, value: &Long) {
+        let say = |outbox: &mut Outbox, resp3| outbox.reply(resp3).shared(value);
+        if !self.resolve_next(context, to, value.len(), CallResult::Ok, say) {
+            let mut reply = Vec::new();
+            Reply::new(&mut reply, false).bulk(value);
+            self.resolve(context, to, &reply);
+        }
+    }
+
+    /// Has `say` tell the client a reply of so many bytes, if that is the next one.
+    pub(super) fn resolve_next(
+        &mut self,
+        context: &mut Context,
+        to: ReplyTo,
+        bytes: usize,
+        result: CallResult,
+        say: impl FnOnce(&mut Outbox, bool),
+    ) -> bool {
+        let ReplyTo { stream: key, ticket, .. } = to;
+        let Some(stream) = self.connections.get_mut(key) else {
+            return !self.tasks.is_orphan(to);
+        };
+        let Connection { outbox, session, .. } = stream;
+        if !session.is_next(ticket) {
+            return false;
+        }
+        let waiting = |pending: &&mut Pending| pending.is_unanswered();
+        let Some(pending) = session.replies.pending(ticket).filter(waiting) else { return false };
+        pending.count(context, result);
+        if session.replies.pop_next(bytes) {
+            say(outbox, session.resp3);
+        }
+        self.release(key);
+        true
+    }
+
     /// Moves what can be told now to the client; whatever waited for it goes on.
     pub(crate) fn release(&mut self, key: StreamKey) {
-        let Some(stream) = self.streams.get_mut(key) else { return };
-        let Stream { outbox, role: Role::Client(session), .. } = stream else { return };
+        let Some(stream) = self.connections.get_mut(key) else { return };
+        let Connection { outbox, session, .. } = stream;
         if session.native.is_some() {
             self.release_native(key);
         } else {
-            session.release(outbox);
+            session.replies.release(outbox);
         }
-        let Some(stream) = self.streams.get_mut(key) else { return };
-        let Stream { role: Role::Client(session), inbox, .. } = stream else { return };
-        if session.next_offer().is_some() {
-            self.offers_due.push(key);
+        let Some(stream) = self.connections.get_mut(key) else { return };
+        let Connection { session, inbox, .. } = stream;
+        if session.replies.next_offer().is_some() {
+            self.fetches.due.push(key);
         }
         let goes_on = session.pause != Pause::No && session.resumes() && inbox.len() > 0;
-        self.streams.mark_dirty(key);
+        self.connections.mark_dirty(key);
         if goes_on {
-            self.streams.mark_ready(key);
+            self.connections.mark_ready(key);
         }
-    }
-
-    /// Feeds answers to tasks and asks what they want next, until none has anything to do.
-    pub(crate) fn run_tasks(&mut self) {
-        while let Some((key, ticket, input)) = self.tasks.inputs.pop_front() {
-            if let Some((_, answer)) = &input {
-                self.streams.gathered(key, answer.len());
-            }
-            let Some((task, resp3)) = self.task(key, ticket) else { continue };
-            match input {
-                Some((part, answer)) => task.take(part, &answer),
-                None => task.begin_turn(),
-            }
-            let asks = task.poll();
-            let (rests, done) = (task.rests(), task.done());
-            if rests {
-                self.tasks.resting.push((key, ticket, None));
-            }
-            if done {
-                self.finish_task(key, ticket);
-                continue;
-            }
-            for task::Ask { part, slot, kind, write, body } in asks {
-                let reply_to = ReplyTo::Session { stream: key, ticket, part };
-                self.ask(slot, kind, (resp3, write), body.into(), reply_to);
-            }
-        }
-    }
-
-    fn finish_task(&mut self, key: StreamKey, ticket: u64) {
-        self.tasks.orphans.remove(&(key, ticket));
-        let Some(stream) = self.streams.get_mut(key) else { return };
-        stream.gathered_bytes = 0;
-        let Some(session) = self.streams.session(key) else { return };
-        let resp3 = session.resp3;
-        let Some(pending) = session.pending(ticket) else { return };
-        let State::Task(task) = &mut pending.state else { return };
-        let bytes = task.take_reply(resp3);
-        let watched = match &mut **task {
-            Task::Watch(watch) if watch.error.is_none() => std::mem::take(&mut watch.keys),
-            _ => Vec::new(),
-        };
-        let answered = Answered::of(pending);
-        let result = CallResult::of(&bytes);
-        session.make_ready(ticket, bytes);
-        if !watched.is_empty() {
-            session.watched.add(watched);
-            self.streams.count(key);
-        }
-        self.count_answered(answered, result);
-        self.release(key);
     }
 }
 
-/// What is counted of a reply that has become known.
-#[derive(Clone, Copy)]
-pub(crate) struct Answered {
-    called: Option<(u8, Moment)>,
-    path: Path,
-}
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::time::Now;
 
-impl Answered {
-    pub(crate) fn of(pending: &mut Pending) -> Self {
-        let path = match pending.asked.map(|asked| asked.to) {
-            Some(Destination::Sibling(_)) => Path::Sibling,
-            Some(Destination::Peer(..)) => Path::Forwarded,
-            Some(Destination::Here | Destination::Nowhere) => Path::Local,
-            None => Path::Gathered,
-        };
-        Self { called: pending.called.take(), path }
+    use super::*;
+    use crate::shard::testing::{connect, exchange, pair};
+    use crate::shard::{Shard, task};
+    use crate::store::HELD_BYTES_MIN;
+
+    /// Says something and returns the pieces of the reply, and where each lay.
+    fn ask(shards: &mut [Shard; 2], client: StreamKey, said: &[u8]) -> Vec<(usize, Vec<u8>)> {
+        let mut said = said;
+        while !said.is_empty() {
+            let (part, rest) = said.split_at(said.len().min(shards[0].wants(client)).min(64 << 10));
+            said = rest;
+            shards[0].received(client, part);
+            shards[0].turn();
+        }
+        exchange(shards);
+        exchange(shards);
+        let mut told = Vec::new();
+        while let Some(key) = shards[0].dirty() {
+            let output = shards[0].output(key);
+            let bytes = output.len();
+            told.push((output.as_ptr().addr(), output.to_vec()));
+            shards[0].sent(key, bytes);
+        }
+        told.retain(|(_, piece)| !piece.is_empty());
+        told
+    }
+
+    /// `k1` lies in a slot of the first shard, `k` in one of the second.
+    #[test]
+    fn a_long_value_is_told_from_where_it_lies_whichever_shard_has_it() {
+        let mut shards = pair(Now::default());
+        let client = connect(&mut shards[0]);
+        let value: Vec<u8> = (0..3 * HELD_BYTES_MIN).map(|at| (at % 251) as u8).collect();
+        for key in [&b"k1"[..], b"k"] {
+            let set = task::command(&[b"SET", key, &value, b"EX", b"100"]);
+            assert_eq!(ask(&mut shards, client, &set)[0].1, b"+OK\r\n");
+            let get = task::command(&[b"GET", key]);
+            let told = [(); 2].map(|()| ask(&mut shards, client, &get));
+            let [first, second] = &told;
+            assert_eq!(first[0].1, format!("${}\r\n", value.len()).as_bytes());
+            assert!(first[1].1 == value && first[1] == second[1], "the same, at the same place");
+            assert_eq!((first.len(), &first[2].1[..]), (3, &b"\r\n"[..]));
+            // What is added goes into a copy, if somebody holds the value.
+            let more = task::command(&[b"APPEND", key, b"!"]);
+            let length = format!(":{}\r\n", value.len() + 1);
+            assert_eq!(ask(&mut shards, client, &more)[0].1, length.as_bytes());
+            let counted =
+                shards.each_ref().map(|shard| shard.around.context.counters.tally.bytes());
+            ask(&mut shards, client, &task::command(&[b"DEL", key]));
+            let left = shards.each_ref().map(|shard| shard.around.context.counters.tally.bytes());
+            let freed: usize = counted.iter().zip(left).map(|(before, after)| before - after).sum();
+            assert!(freed > value.len(), "{freed} bytes");
+        }
+    }
+
+    /// A pipeline that a transaction or another command puts together holds copies.
+    #[test]
+    fn replies_put_together_have_their_values_copied() {
+        let mut shards = pair(Now::default());
+        let client = connect(&mut shards[0]);
+        let value = vec![b'x'; HELD_BYTES_MIN];
+        for key in [&b"k1"[..], b"k"] {
+            ask(&mut shards, client, &task::command(&[b"SET", key, &value]));
+        }
+        let get = |key| task::command(&[b"GET", key]);
+        let said = [get(b"k"), get(b"k1"), task::command(&[b"MGET", b"k", b"k1"])].concat();
+        let told = [&said[..], b"", b""].map(|said| ask(&mut shards, client, said)).concat();
+        let told: Vec<u8> = told.into_iter().flat_map(|(_, piece)| piece).collect();
+        let one = [format!("${}\r\n", value.len()).as_bytes(), &value, b"\r\n"].concat();
+        let wanted = [&one[..], &one, b"*2\r\n", &one, &one].concat();
+        assert!(told == wanted, "{} bytes of {}", told.len(), wanted.len());
     }
 }

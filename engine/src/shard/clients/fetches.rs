@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use piccolo_schema::limits::BODY_BYTES_MAX;
+use piccolo_schema::link::Offer;
 use piccolo_schema::time::Moment;
 
-use crate::shard::Shard;
-use crate::shard::stream::{Stream, StreamKey};
+use crate::shard::stream::StreamKey;
 
 /// Bytes of long replies that are fetched at once, unless one alone has more.
 const COMING_BYTES_MAX: usize = 16 << 20;
@@ -23,68 +24,64 @@ const LOOKS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     /// Bytes by the numbers of their requests.
-    coming: BTreeMap<u64, usize>,
+    pub(super) coming: BTreeMap<u64, usize>,
     /// Whose turn comes then, in order.
-    wanted: BTreeMap<u64, StreamKey>,
+    pub(super) wanted: BTreeMap<u64, StreamKey>,
     /// Since when there is no room for the first.
-    waits_since: Option<Moment>,
+    pub(super) waits_since: Option<Moment>,
+    /// Clients for which the next one may be due.
+    pub(super) due: Vec<StreamKey>,
 }
 
 impl Fetches {
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
-        self.wanted.is_empty()
+        self.wanted.is_empty() && self.due.is_empty()
+    }
+
+    /// The first of those that are wanted, with their clients.
+    pub(super) fn first_wanted(&self) -> Vec<(u64, StreamKey)> {
+        self.wanted.iter().take(LOOKS_MAX).map(|(id, key)| (*id, *key)).collect()
     }
 
     /// Whether so many bytes more may be fetched, if clients may have so much more in all: beyond
     /// that somebody would be cut off, who perhaps reads as fast as he can.
-    fn takes(&self, bytes: usize, room: usize) -> bool {
+    pub(super) fn takes(&self, bytes: usize, room: usize) -> bool {
         let coming: usize = self.coming.values().sum();
         let alone = coming == 0 && bytes <= room;
         alone || coming + bytes <= COMING_BYTES_MAX.min(room / 2)
     }
 
     /// The first one has to wait. Whether it has waited for long enough.
-    fn is_over_due(&mut self, now: Moment) -> bool {
+    pub(super) fn is_over_due(&mut self, now: Moment) -> bool {
         let since = *self.waits_since.get_or_insert(now);
         self.coming.is_empty() && now.since(since) >= PATIENCE
     }
 }
 
-impl Shard {
-    /// A client can take its next long reply, which waits at a peer.
-    pub(crate) fn want_next(&mut self, key: StreamKey) {
-        if let Some(id) = self.streams.session(key).and_then(|session| session.next_offer()) {
-            self.fetches.wanted.insert(id, key);
-        }
+/// A long reply on its way here.
+#[derive(Debug)]
+pub(crate) struct Coming {
+    bytes: usize,
+    come: Vec<u8>,
+}
+
+impl Coming {
+    pub(crate) fn new(offer: Offer) -> Self {
+        Self { bytes: offer.bytes as usize, come: Vec::new() }
     }
 
-    /// Fetches what is wanted, as far as there is room for it.
-    pub(crate) fn fetch_wanted(&mut self) {
-        // Some are given up on their way.
-        self.fetches.coming.retain(|id, _| self.requests.get(*id).is_some());
-        let wanted = self.fetches.wanted.iter().take(LOOKS_MAX);
-        let wanted: Vec<_> = wanted.map(|(id, key)| (*id, *key)).collect();
-        let mut is_first = true;
-        for (id, key) in wanted {
-            let asking = self.requests.get(id).and_then(|asking| asking.coming.as_ref());
-            if let Some(bytes) = asking.map(|coming| coming.bytes())
-                && self.streams.get(key).is_some_and(Stream::takes_offer)
-            {
-                let takes = self.fetches.takes(bytes, self.streams.budget.room())
-                    || is_first && self.fetches.is_over_due(self.now.moment);
-                if !takes {
-                    is_first = false;
-                    continue;
-                }
-                self.fetches.coming.insert(id, bytes);
-                self.fetch_next(key);
-            }
-            self.fetches.wanted.remove(&id);
-            if is_first {
-                self.fetches.waits_since = None;
-            }
-        }
+    /// Of all of it.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes in the next part, and returns the reply once it is whole.
+    pub(super) fn take(&mut self, part: &[u8]) -> Option<Vec<u8>> {
+        let room = self.bytes.min(BODY_BYTES_MAX).saturating_sub(self.come.len());
+        self.come.reserve_exact(room.max(part.len()));
+        self.come.extend_from_slice(part);
+        (self.come.len() >= self.bytes).then(|| std::mem::take(&mut self.come))
     }
 }
 

@@ -4,8 +4,6 @@ use piccolo_schema::time::Moment;
 
 use super::session::{Pause, Session};
 use crate::command::{Command, Place, SessionCommand};
-use crate::shard::Shard;
-use crate::shard::stream::{Role, StreamKey};
 
 /// Milliseconds that clients may be paused for: an hour, so that a slip of the finger ends.
 pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
@@ -19,13 +17,19 @@ pub(crate) struct ClientPause {
 }
 
 impl ClientPause {
+    /// One that covers what is asked for, and the pause that is under way.
+    pub(super) fn over(old: Option<Self>, until: Moment, all: bool) -> Self {
+        let old = old.unwrap_or(Self { until, all });
+        Self { until: old.until.max(until), all: old.all || all }
+    }
+
     pub(crate) fn until(self) -> Moment {
         self.until
     }
 
     /// Whether a command of a client waits; if it is the `first` that is not executed, all
     /// behind it wait with it. What is no command is refused at once.
-    pub(crate) fn holds_back<E>(
+    pub(super) fn holds_back<E>(
         self,
         command: &Result<&'static Command, E>,
         session: &mut Session,
@@ -38,8 +42,8 @@ impl ClientPause {
         waits
     }
 
-    /// The same for a request of a native client.
-    pub(crate) fn holds_back_request(self, write: bool, session: &mut Session) -> bool {
+    /// Whether a request of a native client waits, and all behind it.
+    pub(super) fn holds_back_request(self, write: bool, session: &mut Session) -> bool {
         let waits = self.all || write;
         if waits {
             session.pause = Pause::ByOperator;
@@ -53,47 +57,5 @@ impl ClientPause {
         self.all
             || command.is_write()
             || exec && queued.is_some_and(|t| t.commands.iter().any(|one| one.command.is_write()))
-    }
-}
-
-impl Shard {
-    /// Clients wait until then; a pause under way gets no shorter and no weaker by it.
-    pub(crate) fn pause_clients(&mut self, until: Moment, all: bool) {
-        let new = ClientPause { until, all };
-        self.client_pause =
-            Some(self.client_pause.map_or(new, |old| ClientPause {
-                until: old.until.max(until),
-                all: old.all || all,
-            }));
-    }
-
-    /// What waited for the end of the pause goes on.
-    pub(crate) fn unpause_clients(&mut self) {
-        if self.client_pause.take().is_none() {
-            return;
-        }
-        let waits = |role: &Role| matches!(role, Role::Client(s) if s.pause == Pause::ByOperator);
-        let keys: Vec<StreamKey> = self
-            .streams
-            .iter()
-            .filter(|stream| waits(&stream.role))
-            .map(|stream| stream.key)
-            .collect();
-        self.shared[usize::from(self.index)].pulse().blocked.set(0);
-        for key in keys {
-            if let Some(session) = self.streams.session(key) {
-                session.pause = Pause::No;
-            }
-            self.streams.mark_dirty(key);
-            self.streams.mark_ready(key);
-        }
-    }
-
-    /// Ends a pause that is over.
-    #[inline]
-    pub(crate) fn tend_pause(&mut self) {
-        if self.client_pause.is_some_and(|pause| pause.until <= self.now.moment) {
-            self.unpause_clients();
-        }
     }
 }

@@ -9,16 +9,14 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use crate::shard::Shard;
-use crate::shard::control::Action;
+use crate::shard::stream::StreamKey;
 use crate::shard::stream::inbox::Inbox;
-use crate::shard::stream::{StreamKey, Streams};
 
 /// Bytes of unfinished long commands in a node, shared out over its shards, from which on only one
 /// in each is read: half of the longest value there is by default.
 const ROOM_BYTES_MAX: usize = 32 << 20;
 
-/// The same in one shard at least, however many there are.
+/// The part of one shard at least, however many there are.
 const SHARD_BYTES_MIN: usize = 8 << 20;
 
 /// Bytes that whoever alone is read has to send in each [`PATIENCE`], while others wait: 0.2 MiB
@@ -86,7 +84,7 @@ impl Room {
     }
 
     /// The command of a connection is done, or will not come.
-    pub(crate) fn leave(&mut self, key: StreamKey) {
+    pub(super) fn leave(&mut self, key: StreamKey) {
         if let Some(guest) = self.guests.remove(&key) {
             self.bytes -= guest.come;
             // What the same client sends next has its turn behind the others.
@@ -96,7 +94,7 @@ impl Room {
 
     /// Whether a connection with a long command may be read now. Whoever is first is chosen here,
     /// among those that can be read.
-    fn admits(
+    pub(super) fn admits(
         &mut self,
         key: StreamKey,
         now: Moment,
@@ -115,7 +113,7 @@ impl Room {
     }
 
     /// Who lets the others wait for a command that does not come.
-    fn laggard(
+    pub(super) fn laggard(
         &mut self,
         now: Moment,
         can_be_read: impl Fn(StreamKey) -> bool,
@@ -139,43 +137,13 @@ impl First {
     }
 }
 
-impl Shard {
-    /// Whether the connection `key`, which has a long command, may be read now.
-    #[cold]
-    pub(crate) fn has_room_for(&mut self, key: StreamKey) -> bool {
-        let (streams, paused) = (&self.streams, self.client_pause.is_some());
-        self.room.admits(key, self.now.moment, |key| can_be_read(streams, paused, key))
-    }
-
-    /// Cuts off who lets others wait for a long command that does not come.
-    pub(crate) fn tend_room(&mut self) {
-        let (streams, paused) = (&self.streams, self.client_pause.is_some());
-        let can_be_read = |key| can_be_read(streams, paused, key);
-        let Some(key) = self.room.laggard(self.now.moment, can_be_read) else { return };
-        let Some(session) = self.streams.session(key) else { return };
-        let warning = format!(
-            "client {} sends its long command too slowly while others wait for theirs: cut off",
-            session.address
-        );
-        self.actions.push_back(Action::Warn(warning));
-        self.counters.cut_off += 1;
-        self.hang_up(key);
-    }
-}
-
-/// Whether it is up to the client of this connection that its command goes on.
-fn can_be_read(streams: &Streams, paused: bool, key: StreamKey) -> bool {
-    streams.get(key).is_some_and(|stream| !paused && !stream.ended && stream.is_listened_to())
-}
-
 #[cfg(test)]
 mod tests {
     use piccolo_schema::time::Now;
 
     use super::*;
-    use crate::shard::clients::session::Door;
-    use crate::shard::task;
-    use crate::shard::testing::leader;
+    use crate::shard::testing::{connect, leader, stream_keys};
+    use crate::shard::{Shard, task};
 
     const MIB: usize = 1 << 20;
 
@@ -185,7 +153,7 @@ mod tests {
 
     #[test]
     fn all_are_read_while_little_has_come_and_then_one_until_it_is_done() {
-        let (mut room, keys) = (Room::with_bytes(8 * MIB), Streams::keys(4));
+        let (mut room, keys) = (Room::with_bytes(8 * MIB), stream_keys(4));
         let admitted = |room: &mut Room, absent: Option<StreamKey>| {
             let admits = |key: &&StreamKey| room.admits(**key, at(0), |key| Some(key) != absent);
             keys.iter().filter(admits).copied().collect::<Vec<_>>()
@@ -208,7 +176,7 @@ mod tests {
 
     #[test]
     fn who_is_waited_for_has_to_send() {
-        let (mut room, keys) = (Room::with_bytes(MIB), Streams::keys(2));
+        let (mut room, keys) = (Room::with_bytes(MIB), stream_keys(2));
         room.gathers(keys[0], MIB);
         assert!(room.admits(keys[0], at(0), |_| true));
         assert_eq!(room.laggard(at(60), |_| true), None, "nobody waits");
@@ -232,17 +200,13 @@ mod tests {
         now.len()
     }
 
-    fn client(shard: &mut Shard) -> StreamKey {
-        shard.accept_client(([127, 0, 0, 1], 9).into(), Door::Client)
-    }
-
     /// All begin at once; one stops in the middle, and is cut off.
     #[test]
     fn long_commands_take_no_more_than_there_is_room_for() {
         let mut shard = leader(Now::default());
-        shard.room = Room::with_bytes(2 * MIB);
+        shard.clients.room = Room::with_bytes(2 * MIB);
         let long = task::command(&[b"MSET", b"a", &vec![b'x'; 300_000], b"b", &vec![b'y'; MIB]]);
-        let clients = [(); 9].map(|()| client(&mut shard));
+        let clients = [(); 9].map(|()| connect(&mut shard));
         let mut unread = clients.map(|_| &long[..]);
         unread[4] = &long[..MIB];
         let (mut most, mut millis) = (0, 0);
@@ -254,13 +218,14 @@ mod tests {
             for (key, unread) in clients.iter().zip(&mut unread) {
                 read(&mut shard, *key, unread);
             }
-            most = most.max(shard.streams.iter().map(|stream| stream.inbox.len()).sum());
+            most =
+                most.max(shard.clients.connections.iter().map(|stream| stream.inbox.len()).sum());
         }
         assert!(most < 2 * MIB + long.len() + 9 * (64 << 10), "{most} bytes at once");
         let told = clients.map(|key| shard.output(key) == b"+OK\r\n");
         assert_eq!(told.iter().filter(|told| **told).count(), 8);
         shard.closed(clients[4]);
-        assert_eq!((shard.room.bytes, shard.room.guests.len()), (0, 0));
+        assert_eq!((shard.clients.room.bytes, shard.clients.room.guests.len()), (0, 0));
     }
 
     #[test]
@@ -269,12 +234,15 @@ mod tests {
         let names: Vec<String> = (0..50_000).map(|number| format!("key:{number}")).collect();
         let args = std::iter::once(&b"DEL"[..]).chain(names.iter().map(String::as_bytes));
         let del = task::command(&args.collect::<Vec<_>>());
-        let (key, mut unread, mut turns) = (client(&mut shard), &del[..], 0);
+        let (key, mut unread, mut turns) = (connect(&mut shard), &del[..], 0);
         while !unread.is_empty() {
             turns += usize::from(read(&mut shard, key, &mut unread) > 0);
         }
         while shard.output(key).is_empty() {
-            assert!(shard.deadline() <= shard.now.moment, "it goes on until it is done");
+            assert!(
+                shard.deadline() <= shard.around.context.now.moment,
+                "it goes on until it is done"
+            );
             shard.turn();
         }
         assert_eq!(shard.output(key), b":0\r\n");
@@ -285,7 +253,7 @@ mod tests {
     #[test]
     fn nothing_is_read_behind_a_long_command_that_has_to_wait() {
         let mut shard = leader(Now::default());
-        let [operator, key] = [(); 2].map(|()| client(&mut shard));
+        let [operator, key] = [(); 2].map(|()| connect(&mut shard));
         read(&mut shard, operator, &mut &task::command(&[b"CLIENT", b"PAUSE", b"1000"])[..]);
         let set = task::command(&[b"SET", b"a", &vec![b'x'; 300_000]]).repeat(2);
         let (mut unread, mut turns) = (&set[..], 0);

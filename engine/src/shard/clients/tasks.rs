@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::session::{Session, State};
-use crate::shard::Shard;
+use slab::Slab;
+
+use super::reply_order::{ReplyOrder, ReplyTo, State};
 use crate::shard::stream::StreamKey;
 use crate::shard::task::Task;
 
@@ -21,46 +22,43 @@ pub(crate) struct Tasks {
     /// Those without a client, by the connection that asked and its ticket: answers come under
     /// these.
     pub(crate) orphans: BTreeMap<(StreamKey, u64), Box<Task>>,
+    /// Errands that shards have not answered yet: whose, by number.
+    pub(crate) errands: Slab<ReplyTo>,
 }
 
 impl Tasks {
     #[inline]
-    pub(crate) fn are_idle(&self) -> bool {
+    pub(super) fn are_idle(&self) -> bool {
         self.inputs.is_empty() && self.resting.is_empty()
     }
 
     /// Another turn begins.
     #[inline]
-    pub(crate) fn wake(&mut self) {
+    pub(super) fn wake(&mut self) {
         if !self.resting.is_empty() {
             self.inputs.extend(self.resting.drain(..));
         }
     }
-}
 
-impl Shard {
     /// Keeps what a client that is gone has begun to write.
-    pub(crate) fn adopt(&mut self, key: StreamKey, session: &mut Session) {
-        for (ticket, state) in session.take_pending() {
+    pub(super) fn adopt(&mut self, key: StreamKey, replies: &mut ReplyOrder) {
+        for (ticket, state) in replies.take_pending() {
             if let State::Task(task) = state
                 && task.writes()
             {
-                self.tasks.orphans.insert((key, ticket), task);
+                self.orphans.insert((key, ticket), task);
             }
         }
     }
 
-    /// A task under way, and whether its client speaks RESP3.
-    pub(crate) fn task(&mut self, key: StreamKey, ticket: u64) -> Option<(&mut Task, bool)> {
-        if let Some(task) = self.tasks.orphans.get_mut(&(key, ticket)) {
-            return Some((task, false));
-        }
-        let session = self.streams.session(key)?;
-        let resp3 = session.resp3;
-        match &mut session.pending(ticket)?.state {
-            State::Task(task) => Some((task, resp3)),
-            _ => None,
-        }
+    /// Whether an answer is for a task without a client.
+    pub(super) fn is_orphan(&self, to: ReplyTo) -> bool {
+        self.orphans.contains_key(&(to.stream, to.ticket))
+    }
+
+    /// Keeps an answer for the task that it is for.
+    pub(super) fn feed(&mut self, to: ReplyTo, answer: &[u8]) {
+        self.inputs.push_back((to.stream, to.ticket, Some((to.part, answer.to_vec()))));
     }
 }
 
@@ -68,8 +66,7 @@ impl Shard {
 mod tests {
     use piccolo_schema::time::Now;
 
-    use crate::shard::clients::session::Door;
-    use crate::shard::testing::{exchange, leader, pair};
+    use crate::shard::testing::{connect, exchange, leader, pair};
     use crate::shard::{Shard, task};
 
     const KEYS: usize = 20_000;
@@ -83,19 +80,19 @@ mod tests {
 
     /// Has a client say `command` and go once that has begun. Returns whether it goes on.
     fn begin(shard: &mut Shard, command: &[u8]) -> bool {
-        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
+        let client = connect(shard);
         shard.received(client, command);
         (0..3).for_each(|_| shard.turn());
         shard.closed(client);
-        !shard.tasks.orphans.is_empty()
+        !shard.clients.tasks.orphans.is_empty()
     }
 
     fn finish(shard: &mut Shard) -> usize {
-        while shard.deadline() <= shard.now.moment {
+        while shard.deadline() <= shard.around.context.now.moment {
             shard.turn();
         }
-        assert!(shard.tasks.orphans.is_empty());
-        shard.counters.tally.led()
+        assert!(shard.clients.tasks.orphans.is_empty());
+        shard.around.context.counters.tally.led()
     }
 
     #[test]
@@ -113,9 +110,12 @@ mod tests {
     fn so_it_is_in_the_slots_of_others() {
         let mut shards = pair(Now::default());
         assert!(begin(&mut shards[0], &on_all("MSET", true)));
-        while !shards[0].tasks.orphans.is_empty() {
+        while !shards[0].clients.tasks.orphans.is_empty() {
             exchange(&mut shards);
         }
-        assert_eq!(shards.map(|shard| shard.counters.tally.led()).iter().sum::<usize>(), KEYS);
+        assert_eq!(
+            shards.map(|shard| shard.around.context.counters.tally.led()).iter().sum::<usize>(),
+            KEYS
+        );
     }
 }

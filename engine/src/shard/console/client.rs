@@ -1,21 +1,19 @@
 //! CLIENT: what is known of connections.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use crate::measures::counters::Shared;
-use crate::resp::{Args, Reply, number};
-use crate::shard::Shard;
+use super::client_list::own_line;
+use super::dialogue::Dialogue;
+use crate::resp::{Args, number};
 use crate::shard::clients::pause::PAUSE_MILLIS_MAX;
-use crate::shard::clients::session::{Door, Pause, ReplyMode, Session};
-use crate::shard::mesh::Errand;
-use crate::shard::stream::{Role, Stream, StreamKey};
+use crate::shard::clients::session::{ReplyMode, is_name};
+use crate::shard::mesh::errand::{Errand, Filter};
 use crate::shard::task::Form;
 
 /// A CLIENT command taken apart.
-pub(crate) enum Client {
+enum Client {
     /// About the connection that asks.
     Own(Own),
     /// About all connections of the node.
@@ -23,7 +21,7 @@ pub(crate) enum Client {
 }
 
 /// About the connection that asks.
-pub(crate) enum Own {
+enum Own {
     Id,
     Name,
     SetName(Vec<u8>),
@@ -33,47 +31,68 @@ pub(crate) enum Own {
     Says(i64),
     SaysOk,
 }
-
-/// Which connections CLIENT KILL means: those that match everything stated.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Filter {
-    id: Option<u64>,
-    /// Of the client, and of this node.
-    address: Option<String>,
-    local: Option<String>,
-    /// It means clients of a type of which there are none.
-    nobody: bool,
-    /// The connection of this id is spared.
-    spare: Option<u64>,
-}
-
-impl Filter {
-    /// Spares the connection `own` unless the filter says otherwise.
-    pub(crate) fn spare_by_default(&mut self, own: Option<u64>) {
-        self.spare = self.spare.or(own);
-    }
-
-    fn matches(&self, session: &Session) -> bool {
-        let is = |wanted: &Option<String>, address: SocketAddr| {
-            wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
-        };
-        !self.nobody
-            && self.id.is_none_or(|id| id == session.id)
-            && is(&self.address, session.address)
-            && is(&self.local, session.local)
-            && self.spare != Some(session.id)
-    }
-}
-
-pub(crate) const BAD_NAME: &str =
+pub(super) const BAD_NAME: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
-/// Whether a name may be given to a connection: it stands in a line of CLIENT LIST.
-pub(crate) fn is_name(name: &[u8]) -> bool {
-    name.iter().all(|byte| (b'!'..=b'~').contains(byte))
+impl Dialogue<'_> {
+    pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
+        match parse(args, self.around.context.now.moment) {
+            Ok(Client::Own(own)) => self.client_own(own),
+            Ok(Client::Ask(mut errand, form)) => {
+                let own = self.clients.connections.session(self.key).map(|session| session.id);
+                if let (Errand::KillClients(filter), Form::Count) = (&mut errand, form) {
+                    // The old form, by address alone, may end the asker's own connection.
+                    filter.spare = filter.spare.or(own);
+                }
+                return self.ask_shards(&errand, form);
+            }
+            Err(text) => self.say_error(&text),
+        }
+        true
+    }
+
+    fn client_own(&mut self, own: Own) {
+        let now = self.around.context.now.moment;
+        let Some(session) = self.clients.connections.session(self.key) else { return };
+        match own {
+            Own::Says(number) => self.say(|reply| reply.integer(number)),
+            Own::SaysOk => self.say_ok(),
+            Own::Id => {
+                let id = session.id;
+                self.say(|reply| reply.integer(id as i64));
+            }
+            Own::Name => {
+                let name = session.name.clone();
+                self.say(|reply| match &name[..] {
+                    b"" => reply.null(),
+                    name => reply.bulk(name),
+                });
+            }
+            Own::SetName(name) => {
+                session.name = name;
+                self.say_ok();
+            }
+            Own::SetLibrary(name, version) => {
+                session.library.0 = name.unwrap_or(std::mem::take(&mut session.library.0));
+                session.library.1 = version.unwrap_or(std::mem::take(&mut session.library.1));
+                self.say_ok();
+            }
+            Own::Info => {
+                let line = own_line(session, now);
+                self.say(|reply| reply.verbatim(*b"txt", &line));
+            }
+            Own::Reply(ReplyMode::Skip) if session.reply_mode == ReplyMode::Off => {}
+            Own::Reply(mode) => {
+                session.reply_mode = mode;
+                if mode == ReplyMode::On {
+                    self.say_ok();
+                }
+            }
+        }
+    }
 }
 
-pub(crate) fn parse(args: &Args<'_>, now: Moment) -> Result<Client, String> {
+fn parse(args: &Args<'_>, now: Moment) -> Result<Client, String> {
     let sub = args.get(1).to_ascii_lowercase();
     let value = |index: usize| args.get(index).to_vec();
     Ok(match (&sub[..], args.len()) {
@@ -128,7 +147,7 @@ pub(crate) fn parse(args: &Args<'_>, now: Moment) -> Result<Client, String> {
 }
 
 /// What is said of a subcommand that is there, but not with so many arguments.
-pub(crate) fn wrong_arguments(args: &Args<'_>, container: &str) -> String {
+pub(super) fn wrong_arguments(args: &Args<'_>, container: &str) -> String {
     let given = String::from_utf8_lossy(args.get(1));
     format!(
         "ERR unknown subcommand or wrong number of arguments for '{given}'. Try {container} HELP."
@@ -168,7 +187,6 @@ fn pause(args: &Args<'_>, now: Moment) -> Result<Errand, String> {
     }
     Ok(Errand::PauseClients { until: now + Duration::from_millis(millis), all })
 }
-
 const BAD_TIMEOUT: &str = "ERR timeout is not an integer or out of range";
 
 fn set_info(option: &[u8], value: &[u8]) -> Result<Own, String> {
@@ -205,171 +223,4 @@ fn filter(args: &Args<'_>) -> Result<Filter, String> {
         }
     }
     Ok(filter)
-}
-
-/// What a connection has in its buffers: bytes, and those for which there is room.
-#[derive(Default)]
-struct Buffers {
-    unread: (usize, usize),
-    unsent: (usize, usize),
-}
-
-/// A line of CLIENT LIST; nothing of a link.
-fn line_of(stream: &Stream, now: Moment) -> String {
-    let Stream { inbox, outbox, role: Role::Client(session), .. } = stream else {
-        return String::new();
-    };
-    let unread = (inbox.len(), inbox.capacity());
-    write_line(
-        session,
-        &Buffers { unread, unsent: (outbox.unsent_bytes(), outbox.bytes.capacity()) },
-        now,
-    )
-}
-
-/// The same for the one that asks, whose buffers are empty but for that.
-pub(crate) fn line(session: &Session, now: Moment) -> String {
-    write_line(session, &Buffers::default(), now)
-}
-
-fn write_line(session: &Session, buffers: &Buffers, now: Moment) -> String {
-    let text = String::from_utf8_lossy;
-    let transaction = session.transaction.as_ref();
-    // What it asks just now has been taken out of the inbox.
-    let (asking, waiting) = (session.asking_bytes, session.ready_bytes());
-    let Buffers { unread: (unread, room), unsent: (unsent, sent_room) } = *buffers;
-    let queued = transaction.map_or(0, |queued| queued.bytes);
-    let fixed = size_of::<Stream>() + size_of::<Session>();
-    format!(
-        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 \
-         multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem={queued} rbs={sent_room} \
-         rbp={sent_room} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
-         user=default redir=-1 resp={} lib-name={} lib-ver={} watch={}{}\n",
-        session.id,
-        session.address,
-        session.local,
-        session.descriptor,
-        text(&session.name),
-        now.since(session.opened).as_secs(),
-        now.since(session.active).as_secs(),
-        flags(session),
-        transaction.map_or(-1, |queued| queued.commands.len() as i64),
-        asking + unread,
-        room - unread,
-        session.replies_ready(),
-        fixed + room + asking + sent_room + waiting + queued,
-        if unsent > 0 { "rw" } else { "r" },
-        if session.last_command.is_empty() { "NULL" } else { session.last_command },
-        if session.resp3 { 3 } else { 2 },
-        text(&session.library.0),
-        text(&session.library.1),
-        session.watched.len(),
-        if session.native.is_some() { " proto=native" } else { "" },
-    )
-}
-
-/// In a transaction, held back by CLIENT PAUSE, or neither.
-fn flags(session: &Session) -> &'static str {
-    match (session.transaction.is_some(), session.pause == Pause::ByOperator) {
-        (true, true) => "xb",
-        (true, false) => "x",
-        (false, true) => "b",
-        (false, false) => "N",
-    }
-}
-
-/// A client that has just connected.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Newcomer {
-    pub(crate) id: u64,
-    pub(crate) address: SocketAddr,
-    pub(crate) local: SocketAddr,
-    pub(crate) door: Door,
-    pub(crate) descriptor: i32,
-}
-
-impl Shard {
-    /// Takes in a new client. Its first commands may follow.
-    pub fn accept_client(&mut self, address: SocketAddr, door: Door) -> StreamKey {
-        self.accept((address, ([0; 4], 0).into()), door, -1)
-    }
-
-    /// The same with what else is known of it: where it comes from and what it has connected to,
-    /// and the system's number for the connection.
-    pub fn accept(
-        &mut self,
-        (address, local): (SocketAddr, SocketAddr),
-        door: Door,
-        descriptor: i32,
-    ) -> StreamKey {
-        // Greater than that of each client of the node before it, whatever its shard.
-        let id = Shared::number_client(&self.shared);
-        debug_assert!(id > self.next_client, "numbers rise");
-        self.next_client = id;
-        self.shared[usize::from(self.index)].pulse().ports[door as usize].set(local.port().into());
-        let newcomer = Newcomer { id, address, local, door, descriptor };
-        let mut session = Session::new(newcomer, self.limits, self.now.moment);
-        session.authenticated = self.password.is_none();
-        self.counters.accepted += 1;
-        self.counters.connections += 1;
-        self.streams.open(Role::Client(Box::new(session)))
-    }
-
-    /// Counts clients that wait for the end of CLIENT PAUSE.
-    pub(crate) fn count_blocked(&mut self) {
-        let is_blocked = |stream: &&Stream| match &stream.role {
-            Role::Client(session) => session.pause == Pause::ByOperator,
-            Role::Inlink(_) | Role::Outlink(_) => false,
-        };
-        let blocked = self.streams.iter().filter(is_blocked).count() as u64;
-        self.shared[usize::from(self.index)].pulse().blocked.set(blocked);
-        self.tend_pulse();
-    }
-
-    pub(crate) fn run_errand(&mut self, errand: &Errand, answer: &mut Vec<u8>) {
-        let mut reply = Reply::new(answer, false);
-        match errand {
-            Errand::ListClients(ids) => {
-                let now = self.now.moment;
-                let wanted = |stream: &&Stream| match (&stream.role, ids) {
-                    (Role::Client(session), Some(ids)) => ids.contains(&session.id),
-                    _ => true,
-                };
-                let streams = self.streams.iter().filter(wanted);
-                let lines: String = streams.map(|stream| line_of(stream, now)).collect();
-                reply.bulk(lines.as_bytes());
-            }
-            Errand::KillClients(filter) => reply.integer(self.kill_clients(filter)),
-            Errand::PauseClients { until, all } => self.pause_clients(*until, *all),
-            Errand::UnpauseClients => self.unpause_clients(),
-            Errand::Change(settings) => {
-                for setting in settings {
-                    self.change_setting(setting);
-                }
-            }
-            Errand::CountFrom(counts) => self.counted_from.clone_from(counts),
-            Errand::Slowlog(count) => self.slowlog.write(*count, &mut reply),
-            Errand::SlowlogLength => reply.integer(self.slowlog.len() as i64),
-            Errand::SlowlogReset => self.slowlog.clear(),
-        }
-    }
-
-    fn kill_clients(&mut self, filter: &Filter) -> i64 {
-        let killed = |stream: &Stream| match &stream.role {
-            Role::Client(session) if filter.matches(session) => {
-                Some((stream.key, session.asking_bytes > 0))
-            }
-            _ => None,
-        };
-        let killed: Vec<(StreamKey, bool)> = self.streams.iter().filter_map(killed).collect();
-        for (key, asks) in &killed {
-            if *asks {
-                // It hears the answer first, and those to what it asked before.
-                self.close_after_replies(*key);
-            } else {
-                self.hang_up(*key);
-            }
-        }
-        killed.len() as i64
-    }
 }

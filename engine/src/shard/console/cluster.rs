@@ -1,118 +1,74 @@
-//! The cluster door: what a node of a Redis Cluster says of its cluster, and whom it sends on.
-
-use std::net::SocketAddr;
+//! CLUSTER: what a node of a Redis Cluster says of its cluster.
 
 use piccolo_gossip::State;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
 
+use super::dialogue::Dialogue;
 use super::info;
-use super::topology::{Kept, Range, Topology};
-use crate::command::{self, Command};
+use super::topology::Listing;
+use crate::command;
 use crate::resp::{Args, Reply, number};
-use crate::shard::Shard;
+use crate::shard::clients::redirect::bare;
 use crate::shard::clients::session::Door;
-use crate::shard::control::NodeView;
-use crate::shard::slots::dispatch::Destination;
-use crate::shard::stream::StreamKey;
+use crate::shard::clients::topology::{LedRange, led_ranges};
+use crate::shard::context::members::{Members, NodeView};
+use crate::shard::slots::routes::Destination;
 use crate::shard::task::{One, Question, Task};
 
-pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+pub(super) const DISABLED: &str = "ERR This instance has cluster support disabled";
+const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
 
-pub(crate) const DISABLED: &str = "ERR This instance has cluster support disabled";
-
-impl Shard {
-    /// Where a client at the cluster door is sent for a slot, if another node leads it.
-    ///
-    /// Only a route says so, and its term only rises: whoever is named led at that term, so the
-    /// client is never sent round in circles. Who has given its lead up and does not know the
-    /// next leader keeps the command.
-    pub(crate) fn moved(&self, door: Door, slot: Slot) -> Option<String> {
-        if door != Door::Cluster {
-            return None;
-        }
-        let Destination::Peer(node, _) = self.destination(slot, 0) else { return None };
-        let node = self.topology.node(node)?;
-        let lives = !matches!(node.state, State::Dead | State::Left);
-        lives.then(|| format!("MOVED {slot} {}", bare(node.cluster_client)))
-    }
-
-    /// Why a client at the cluster door must ask elsewhere, or in another way, for keys of these
-    /// slots.
-    pub(crate) fn misplaced(
-        &self,
-        door: Door,
-        mut slots: impl Iterator<Item = Slot>,
-    ) -> Option<String> {
-        if door != Door::Cluster {
-            return None;
-        }
-        let first = slots.next()?;
-        if slots.any(|slot| slot != first) {
-            return Some(CROSS_SLOT.into());
-        }
-        self.moved(door, first)
-    }
-
-    /// The same for a command that is not executed yet, whose keys share `slot` if that is known.
-    pub(crate) fn misplaced_command(
-        &self,
-        door: Door,
-        slot: Option<Slot>,
-        command: &Command,
-        args: &Args<'_>,
-    ) -> Option<String> {
-        if let Some(slot) = slot {
-            return self.moved(door, slot);
-        }
-        self.misplaced(door, command.keys(args.len()).map(|index| slot_of(args.get(index))))
-    }
-
+impl Dialogue<'_> {
     /// Returns false if the command has to wait for what was asked before it.
-    pub(crate) fn run_cluster_command(&mut self, key: StreamKey, args: &Args<'_>) -> bool {
-        let Some(session) = self.streams.session(key) else { return true };
+    pub(crate) fn cluster(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.key) else { return true };
         let (door, resp3) = (session.door, session.resp3);
         if door != Door::Cluster {
-            self.say(key, |reply| reply.error(DISABLED));
+            self.say_error(DISABLED);
             return true;
         }
         let question = match slot_question(args) {
             Some(Ok((slot, question))) => {
                 let here = matches!(
-                    self.destination(slot, 0),
+                    self.slots.destination(&self.around.context, slot, 0),
                     Destination::Here | Destination::Sibling(_)
                 );
                 Some((slot, question, here))
             }
             Some(Err(text)) => {
-                self.say(key, |reply| reply.error(text));
+                self.say_error(text);
                 return true;
             }
             None => None,
         };
         if let Some((slot, question, here)) = question {
-            return self.begin_task(key, || Task::One(One::new(slot, question, here)));
+            return self.clients.begin_task(&mut self.around.context, self.key, || {
+                Task::One(One::new(slot, question, here))
+            });
         }
         let mut bytes = Vec::new();
         self.cluster_answer(args, &mut Reply::new(&mut bytes, resp3));
-        self.say(key, |reply| reply.raw(&bytes));
+        self.say(|reply| reply.raw(&bytes));
         true
     }
 
     fn cluster_answer(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) {
         let sub = args.get(1).to_ascii_lowercase();
-        let (me, resp3) = (self.me, reply.resp3());
-        let mut kept = |kind, encode: fn(&Topology, &[Range], NodeId, &mut Reply<'_>)| {
-            self.topology.reply(kind, resp3, &self.routes, |topology, ranges| {
+        let (me, resp3) = (self.around.context.me, reply.resp3());
+        let (members, routes) = (&*self.around.context.members, &self.slots.routes);
+        let mut kept = |kind, encode: fn(&Members, &[LedRange], NodeId, &mut Reply<'_>)| {
+            self.console.topology.reply(kind, resp3, routes, || {
                 let mut bytes = Vec::new();
-                encode(topology, ranges, me, &mut Reply::new(&mut bytes, resp3));
+                let ranges = led_ranges(members, routes);
+                encode(members, &ranges, me, &mut Reply::new(&mut bytes, resp3));
                 bytes
             })
         };
         match &sub[..] {
-            b"slots" => reply.raw(&kept(Kept::Slots, slots)),
-            b"shards" => reply.raw(&kept(Kept::Shards, shards)),
-            b"nodes" => reply.raw(&kept(Kept::Nodes, nodes)),
+            b"slots" => reply.raw(&kept(Listing::Slots, slots)),
+            b"shards" => reply.raw(&kept(Listing::Shards, shards)),
+            b"nodes" => reply.raw(&kept(Listing::Nodes, nodes)),
             b"info" => reply.verbatim(*b"txt", &self.cluster_info()),
             b"myid" | b"myshardid" => reply.bulk(node_id(me).as_bytes()),
             b"keyslot" => reply.integer(slot_of(args.get(2)).number().into()),
@@ -128,21 +84,22 @@ impl Shard {
 
     /// Whether there is a node of this id.
     fn knows(&self, id: &[u8]) -> bool {
-        self.topology.nodes().iter().any(|node| node_id(node.id).as_bytes() == id)
+        self.around.context.members.nodes.iter().any(|node| node_id(node.id).as_bytes() == id)
     }
 
     fn cluster_info(&self) -> String {
-        let routed = Slot::all().filter(|slot| self.routes.get(*slot).leader.is_some()).count();
-        let ranges = self.topology.ranges(&self.routes);
+        let routed =
+            Slot::all().filter(|slot| self.slots.routes.get(*slot).leader.is_some()).count();
+        let ranges = led_ranges(&self.around.context.members, &self.slots.routes);
         let led_by = |matches: fn(State) -> bool| -> u32 {
-            let state = |range: &Range| self.topology.nodes()[range.node].state;
+            let state = |range: &LedRange| self.around.context.members.nodes[range.node].state;
             let led = ranges.iter().filter(|range| matches(state(range)));
             led.map(|range| u32::from(range.last - range.first) + 1).sum()
         };
         let led = led_by(|_| true);
         let (suspect, dead) = (led_by(|s| s == State::Suspect), led_by(|s| s == State::Dead));
         let count = |matches: fn(&NodeView) -> bool| {
-            let nodes = self.topology.nodes().iter();
+            let nodes = self.around.context.members.nodes.iter();
             nodes.filter(|node| matches(node)).count()
         };
         let mut leaders: Vec<usize> = ranges.iter().map(|range| range.node).collect();
@@ -158,10 +115,10 @@ impl Shard {
             ("cluster_slots_ok", (led - suspect - dead).to_string()),
             ("cluster_slots_pfail", suspect.to_string()),
             ("cluster_slots_fail", (routed - (led - dead) as usize).to_string()),
-            ("cluster_known_nodes", self.topology.nodes().len().to_string()),
+            ("cluster_known_nodes", self.around.context.members.nodes.len().to_string()),
             ("cluster_size", leaders.len().to_string()),
-            ("cluster_current_epoch", self.routes.changes().to_string()),
-            ("cluster_my_epoch", self.routes.changes().to_string()),
+            ("cluster_current_epoch", self.slots.routes.changes().to_string()),
+            ("cluster_my_epoch", self.slots.routes.changes().to_string()),
             ("piccolo_nodes_suspect", count(|node| node.state == State::Suspect).to_string()),
             ("piccolo_nodes_dead", count(|node| node.state == State::Dead).to_string()),
         ];
@@ -193,17 +150,9 @@ fn slot_question(args: &Args<'_>) -> Option<Result<(Slot, Question), &'static st
     Some(question)
 }
 
-const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
-
 /// 40 digits, as Redis has them. Ours are 32, and come first: tools show the first eight.
 fn node_id(id: NodeId) -> String {
     format!("{:032x}{:08}", id.0, 0)
-}
-
-/// An address as Redis writes it: clients split it at its last colon, and connect to what lies
-/// before as it stands, so IPv6 has no brackets.
-fn bare(address: SocketAddr) -> String {
-    format!("{}:{}", address.ip(), address.port())
 }
 
 /// An address without its port.
@@ -211,10 +160,10 @@ fn host(node: &NodeView) -> String {
     node.cluster_client.ip().to_string()
 }
 
-fn slots(topology: &Topology, ranges: &[Range], _: NodeId, reply: &mut Reply<'_>) {
+fn slots(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'_>) {
     reply.array(ranges.len());
     for range in ranges {
-        let node = &topology.nodes()[range.node];
+        let node = &members.nodes[range.node];
         reply.array(3);
         reply.integer(range.first.into());
         reply.integer(range.last.into());
@@ -227,10 +176,10 @@ fn slots(topology: &Topology, ranges: &[Range], _: NodeId, reply: &mut Reply<'_>
     }
 }
 
-fn shards(topology: &Topology, ranges: &[Range], _: NodeId, reply: &mut Reply<'_>) {
-    reply.array(topology.nodes().len());
-    for (place, node) in topology.nodes().iter().enumerate() {
-        let own: Vec<&Range> = ranges.iter().filter(|range| range.node == place).collect();
+fn shards(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'_>) {
+    reply.array(members.nodes.len());
+    for (place, node) in members.nodes.iter().enumerate() {
+        let own: Vec<&LedRange> = ranges.iter().filter(|range| range.node == place).collect();
         reply.map(2);
         reply.bulk(b"slots");
         reply.array(own.len() * 2);
@@ -263,9 +212,9 @@ fn shards(topology: &Topology, ranges: &[Range], _: NodeId, reply: &mut Reply<'_
 }
 
 /// A node to a line: id, address, flags, leader, pings, epoch, link, slots.
-fn nodes(topology: &Topology, ranges: &[Range], me: NodeId, reply: &mut Reply<'_>) {
+fn nodes(members: &Members, ranges: &[LedRange], me: NodeId, reply: &mut Reply<'_>) {
     let mut text = String::new();
-    for (place, node) in topology.nodes().iter().enumerate() {
+    for (place, node) in members.nodes.iter().enumerate() {
         let own = if node.id == me { "myself," } else { "" };
         let fault = match node.state {
             State::Suspect => ",fail?",

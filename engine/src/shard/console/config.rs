@@ -1,50 +1,24 @@
 //! CONFIG: what may be asked of a node's settings, and what may be changed while it runs.
 
+use super::dialogue::Dialogue;
 use super::info;
 use crate::command::glob;
 use crate::resp::{Args, Reply, number};
-use crate::shard::Shard;
 use crate::shard::clients::session::Door;
-use crate::shard::clients::slowlog::SLOWLOG_ENTRIES_MAX;
-use crate::shard::mesh::Errand;
-use crate::shard::stream::StreamKey;
+use crate::shard::context::Context;
+use crate::shard::context::settings::Setting;
+use crate::shard::context::slowlog::SLOWLOG_ENTRIES_MAX;
+use crate::shard::mesh::errand::Errand;
 use crate::shard::task::Form;
 use crate::store::Policy;
 
-/// A change of a setting.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Setting {
-    /// Bytes of entries in the whole node at most; 0 for no limit.
-    MemoryMax(usize),
-    /// What is evicted when memory is full.
-    Policy(Policy),
-    /// What clients must know, if anything.
-    Password(Option<Vec<u8>>),
-    /// Microseconds of a turn from which on it is in the slow log; negative for none.
-    SlowlogSlowerThan(i64),
-    /// Entries of each shard's slow log at most.
-    SlowlogEntriesMax(usize),
-}
-
-/// How clients reach the node, for CONFIG to tell and to mind.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Doors {
-    /// Connections of clients at most.
-    pub clients_max: u32,
-    /// Whether other machines reach them.
-    pub open: bool,
-}
-
-impl Default for Doors {
-    fn default() -> Self {
-        Self { clients_max: 10_000, open: false }
-    }
-}
+const NO_REWRITE: &str = "ERR Rewriting config file: not supported, the file is the operator's. \
+     CONFIG SET lasts until the node ends";
 
 /// CONFIG GET pattern ..
-pub(crate) fn get(shard: &Shard, args: &Args<'_>, door: Door, reply: &mut Reply<'_>) {
+pub(crate) fn get(context: &Context, args: &Args<'_>, door: Door, reply: &mut Reply<'_>) {
     let asked: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
-    let mut found = all(shard, door);
+    let mut found = all(context, door);
     found.retain(|(name, _)| asked.iter().any(|p| glob::matches(p, name.as_bytes())));
     reply.map(found.len());
     for (name, value) in found {
@@ -54,7 +28,8 @@ pub(crate) fn get(shard: &Shard, args: &Args<'_>, door: Door, reply: &mut Reply<
 }
 
 /// Every setting that can be asked for.
-fn all(shard: &Shard, door: Door) -> Vec<(&'static str, Vec<u8>)> {
+fn all(context: &Context, door: Door) -> Vec<(&'static str, Vec<u8>)> {
+    let Context { settings, memory, slowlog, .. } = context;
     let text = |value: &str| value.as_bytes().to_vec();
     vec![
         ("appendonly", text("no")),
@@ -62,102 +37,75 @@ fn all(shard: &Shard, door: Door) -> Vec<(&'static str, Vec<u8>)> {
         ("databases", text("1")),
         ("latency-monitor-threshold", text("0")),
         ("latency-tracking", text("no")),
-        ("maxclients", text(&shard.doors.clients_max.to_string())),
-        ("maxmemory", text(&shard.memory_max.to_string())),
-        ("maxmemory-policy", text(shard.eviction.policy.name())),
-        ("proto-max-bulk-len", text(&shard.limits.bulk_bytes_max.to_string())),
-        ("requirepass", shard.password.clone().unwrap_or_default()),
+        ("maxclients", text(&settings.doors.clients_max.to_string())),
+        ("maxmemory", text(&memory.node_bytes_max.to_string())),
+        ("maxmemory-policy", text(memory.policy.name())),
+        ("proto-max-bulk-len", text(&settings.limits.bulk_bytes_max.to_string())),
+        ("requirepass", settings.password.clone().unwrap_or_default()),
         ("save", Vec::new()),
-        ("slowlog-log-slower-than", text(&shard.slowlog.slower_than_micros.to_string())),
-        ("slowlog-max-len", text(&shard.slowlog.entries_max().to_string())),
+        ("slowlog-log-slower-than", text(&slowlog.slower_than_micros.to_string())),
+        ("slowlog-max-len", text(&slowlog.entries_max().to_string())),
         ("timeout", text("0")),
     ]
 }
 
-impl Shard {
+impl Dialogue<'_> {
     /// CONFIG SET, RESETSTAT and REWRITE. Returns false if it has to wait for what was asked
     /// before it.
-    pub(crate) fn configure(&mut self, key: StreamKey, args: &Args<'_>) -> bool {
-        let Some(door) = self.streams.session(key).map(|session| session.door) else { return true };
+    pub(crate) fn configure(&mut self, args: &Args<'_>) -> bool {
+        let Some(door) = self.clients.connections.session(self.key).map(|session| session.door)
+        else {
+            return true;
+        };
         let errand = match args.get(1).to_ascii_lowercase().as_slice() {
-            b"set" => self.settings(args, door).map(Errand::Change),
-            b"resetstat" => Ok(Errand::CountFrom(info::counts(self))),
+            b"set" => settings(&self.around.context, args, door).map(Errand::Change),
+            b"resetstat" => Ok(Errand::CountFrom(info::counts(&self.around.context))),
             _ => Err(NO_REWRITE.to_owned()),
         };
         match errand {
-            Ok(errand) => self.ask_shards(key, &errand, Form::Ok),
+            Ok(errand) => self.ask_shards(&errand, Form::Ok),
             Err(text) => {
-                self.say(key, |reply| reply.error(&text));
+                self.say_error(&text);
                 true
             }
         }
     }
+}
 
-    /// Reads name and value, as often as there are any: all of them hold, or none.
-    fn settings(&self, args: &Args<'_>, door: Door) -> Result<Vec<Setting>, String> {
-        if !args.len().is_multiple_of(2) {
-            return Err("ERR syntax error".into());
+/// Reads name and value, as often as there are any: all of them hold, or none.
+fn settings(context: &Context, args: &Args<'_>, door: Door) -> Result<Vec<Setting>, String> {
+    if !args.len().is_multiple_of(2) {
+        return Err("ERR syntax error".into());
+    }
+    let mut settings: Vec<Setting> = Vec::new();
+    let mut seen: Vec<Vec<u8>> = Vec::new();
+    for index in (2..args.len()).step_by(2) {
+        let (name, value) = (args.get(index).to_ascii_lowercase(), args.get(index + 1));
+        let given = String::from_utf8_lossy(args.get(index)).into_owned();
+        let failed = |why: &str| {
+            let related = format!("possibly related to argument '{given}'");
+            format!("ERR CONFIG SET failed ({related}) - {why}")
+        };
+        if seen.contains(&name) {
+            return Err(failed("duplicate parameter"));
         }
-        let mut settings: Vec<Setting> = Vec::new();
-        let mut seen: Vec<Vec<u8>> = Vec::new();
-        for index in (2..args.len()).step_by(2) {
-            let (name, value) = (args.get(index).to_ascii_lowercase(), args.get(index + 1));
-            let given = String::from_utf8_lossy(args.get(index)).into_owned();
-            let failed = |why: &str| {
-                let related = format!("possibly related to argument '{given}'");
-                format!("ERR CONFIG SET failed ({related}) - {why}")
-            };
-            if seen.contains(&name) {
-                return Err(failed("duplicate parameter"));
-            }
-            if self.doors.open && name == b"requirepass" && value.is_empty() {
-                return Err(failed("other machines reach this node: it needs a password"));
-            }
-            match setting(&name, value) {
-                Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
-                None => match all(self, door).iter().find(|(known, _)| known.as_bytes() == name) {
-                    Some((_, same)) if same == value => {}
-                    Some(_) => return Err(failed("can't set immutable config")),
-                    None => {
-                        let what = "Unknown option or number of arguments for CONFIG SET";
-                        return Err(format!("ERR {what} - '{given}'"));
-                    }
-                },
-            }
-            seen.push(name);
+        if context.settings.doors.open && name == b"requirepass" && value.is_empty() {
+            return Err(failed("other machines reach this node: it needs a password"));
         }
-        Ok(settings)
-    }
-
-    /// Says how clients reach the node: as [`Doors::default`] unless said.
-    pub fn set_doors(&mut self, doors: Doors) {
-        self.doors = doors;
-    }
-
-    /// The same shard, after [`Self::set_memory_max`].
-    pub(crate) fn with_memory_max(mut self, bytes: usize) -> Self {
-        self.set_memory_max(bytes);
-        self
-    }
-
-    /// Bytes of entries in the whole node at most; 0 for no limit.
-    pub(crate) fn set_memory_max(&mut self, bytes: usize) {
-        self.memory_max = bytes;
-        self.eviction.forget_crest();
-        self.shared[usize::from(self.index)].memory_bytes_max.set(bytes as u64);
-        self.bytes_max = if bytes == 0 { usize::MAX } else { bytes / usize::from(self.shards) };
-        self.limit_values();
-    }
-
-    pub(crate) fn change_setting(&mut self, setting: &Setting) {
-        match setting {
-            Setting::MemoryMax(bytes) => self.set_memory_max(*bytes),
-            Setting::Policy(policy) => self.set_policy(*policy),
-            Setting::Password(password) => self.password.clone_from(password),
-            Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,
-            Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
+        match setting(&name, value) {
+            Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
+            None => match all(context, door).iter().find(|(known, _)| known.as_bytes() == name) {
+                Some((_, same)) if same == value => {}
+                Some(_) => return Err(failed("can't set immutable config")),
+                None => {
+                    let what = "Unknown option or number of arguments for CONFIG SET";
+                    return Err(format!("ERR {what} - '{given}'"));
+                }
+            },
         }
+        seen.push(name);
     }
+    Ok(settings)
 }
 
 /// One setting that can be changed, or why this value is none; `None` if it cannot be changed.
@@ -203,12 +151,9 @@ fn memory_bytes(value: &[u8]) -> Option<usize> {
     text.parse::<usize>().ok()?.checked_mul(factor)
 }
 
-const NO_REWRITE: &str = "ERR Rewriting config file: not supported, the file is the operator's. \
-     CONFIG SET lasts until the node ends";
-
 #[cfg(test)]
 mod tests {
-    use super::memory_bytes;
+    use super::*;
 
     #[test]
     fn memory_is_read_like_redis_reads_it() {

@@ -1,15 +1,21 @@
 //! HELLO and AUTH: who the client is and how it wants to be spoken to.
 
-use super::answers::REDIS_VERSION;
-use super::client;
+use super::client::BAD_NAME;
+use super::dialogue::Dialogue;
+use super::info::REDIS_VERSION;
 use crate::resp::{Args, Reply};
-use crate::shard::Shard;
-use crate::shard::clients::session::Door;
-use crate::shard::stream::StreamKey;
+use crate::shard::clients::session::{Door, is_name};
 
-impl Shard {
-    pub(crate) fn hello(&mut self, key: StreamKey, args: &Args<'_>) {
-        let Some(session) = self.streams.session(key) else { return };
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the \
+     default user. Are you sure your configuration is correct?";
+const NO_AUTH_HELLO: &str = "NOAUTH HELLO must be called with the client already authenticated, \
+     otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
+     client and select the RESP protocol version at the same time";
+
+impl Dialogue<'_> {
+    pub(crate) fn hello(&mut self, args: &Args<'_>) {
+        let Some(session) = self.clients.connections.session(self.key) else { return };
         let mut resp3 = session.resp3;
         let mut rest = args.iter().skip(1);
         match rest.next() {
@@ -17,11 +23,11 @@ impl Shard {
             Some(b"2") => resp3 = false,
             Some(b"3") => resp3 = true,
             Some(version) if version.iter().all(u8::is_ascii_digit) => {
-                return self.say(key, |r| r.error("NOPROTO unsupported protocol version"));
+                return self.say_error("NOPROTO unsupported protocol version");
             }
             Some(_) => {
                 let text = "ERR Protocol version is not an integer or out of range";
-                return self.say(key, |reply| reply.error(text));
+                return self.say_error(text);
             }
         }
         let (mut name, mut granted) = (None, session.authenticated);
@@ -29,10 +35,10 @@ impl Shard {
             if option.eq_ignore_ascii_case(b"auth") {
                 let (Some(user), Some(password)) = (rest.next(), rest.next()) else {
                     let text = bad_option(option);
-                    return self.say(key, |reply| reply.error(&text));
+                    return self.say_error(&text);
                 };
-                if !self.grants(user, password) {
-                    return self.say(key, |reply| reply.error(WRONG_PASSWORD));
+                if !self.around.context.settings.grants(user, password) {
+                    return self.say_error(WRONG_PASSWORD);
                 }
                 granted = true;
             } else if option.eq_ignore_ascii_case(b"setname")
@@ -41,58 +47,42 @@ impl Shard {
                 name = Some(given.to_vec());
             } else {
                 let text = bad_option(option);
-                return self.say(key, |reply| reply.error(&text));
+                return self.say_error(&text);
             }
         }
         if !granted {
-            return self.say(key, |reply| reply.error(NO_AUTH_HELLO));
+            return self.say_error(NO_AUTH_HELLO);
         }
-        if name.as_deref().is_some_and(|name| !client::is_name(name)) {
-            return self.say(key, |reply| reply.error(client::BAD_NAME));
+        if name.as_deref().is_some_and(|name| !is_name(name)) {
+            return self.say_error(BAD_NAME);
         }
-        let Some(session) = self.streams.session(key) else { return };
+        let Some(session) = self.clients.connections.session(self.key) else { return };
         (session.authenticated, session.resp3) = (true, resp3);
         if let Some(name) = name {
             session.name = name;
         }
         let (id, door) = (session.id, session.door);
-        self.say(key, |reply| write_hello(id, resp3, door, reply));
+        self.say(|reply| write_hello(id, resp3, door, reply));
     }
 
-    pub(crate) fn auth(&mut self, key: StreamKey, args: &Args<'_>) {
+    pub(super) fn auth(&mut self, args: &Args<'_>) {
         let (user, password) = match args.len() {
-            2 if self.password.is_none() => {
-                return self.say(key, |reply| reply.error(NO_PASSWORD));
+            2 if self.around.context.settings.password.is_none() => {
+                return self.say_error(NO_PASSWORD);
             }
             2 => (&b"default"[..], args.get(1)),
             3 => (args.get(1), args.get(2)),
-            _ => return self.say(key, |reply| reply.error("ERR syntax error")),
+            _ => return self.say_error("ERR syntax error"),
         };
-        if !self.grants(user, password) {
-            return self.say(key, |reply| reply.error(WRONG_PASSWORD));
+        if !self.around.context.settings.grants(user, password) {
+            return self.say_error(WRONG_PASSWORD);
         }
-        if let Some(session) = self.streams.session(key) {
+        if let Some(session) = self.clients.connections.session(self.key) {
             session.authenticated = true;
         }
-        self.say_ok(key);
-    }
-
-    pub(crate) fn grants(&self, user: &[u8], password: &[u8]) -> bool {
-        let Some(wanted) = &self.password else { return user == b"default" };
-        // As long for a wrong password as for the right one.
-        let differing = wanted.iter().zip(password).fold(0, |sum, (a, b)| sum | (a ^ b));
-        user == b"default" && wanted.len() == password.len() && differing == 0
+        self.say_ok();
     }
 }
-
-const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-
-const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the \
-     default user. Are you sure your configuration is correct?";
-
-const NO_AUTH_HELLO: &str = "NOAUTH HELLO must be called with the client already authenticated, \
-     otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
-     client and select the RESP protocol version at the same time";
 
 fn bad_option(option: &[u8]) -> String {
     let option = String::from_utf8_lossy(&option[..option.len().min(128)]);

@@ -5,17 +5,29 @@
 
 use std::fmt::Write as _;
 
-use super::answers::REDIS_VERSION;
 use crate::command;
 use crate::measures::calls::CallResult;
 use crate::measures::counters::Shared;
 use crate::measures::pulse::Process;
 use crate::resp::Args;
-use crate::shard::Shard;
 use crate::shard::clients::session::Door;
+use crate::shard::context::Context;
+use crate::shard::mesh::errand::Baseline;
+
+/// The version of Redis whose commands and replies are spoken. Clients look at it.
+pub(super) const REDIS_VERSION: &str = "7.2.4";
+
+/// What INFO is about.
+pub(super) struct Subject<'a> {
+    pub(super) context: &'a Context,
+    /// What is counted from.
+    pub(super) baseline: &'a Baseline,
+    /// By which the client came that asks.
+    pub(super) door: Door,
+}
 
 /// Writes the lines of one section.
-type Section = fn(&Shard, Door, &mut String);
+type Section = fn(&Subject<'_>, &mut String);
 
 /// Title, and whether INFO tells it when no section is named.
 const SECTIONS: [(&str, bool, Section); 10] = [
@@ -49,36 +61,29 @@ const COUNTS: [(&str, Field); 11] = [
     ("piccolo_bounced_commands", |shared| shared.bounced.get()),
 ];
 
-/// Where the counts of INFO stood once. Shards themselves count on: others look at their counts.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Counts {
-    counts: [u64; COUNTS.len()],
-    /// By number of the command and [`CallResult`]; none if all stood at zero.
-    calls: Vec<[u64; CallResult::ALL.len()]>,
-}
-
-/// Where they stand.
-pub(crate) fn counts(shard: &Shard) -> Counts {
-    publish(shard);
-    let calls = |number| CallResult::ALL.map(|r| sum(shard, |shared| shared.calls.get(number, r)));
-    Counts {
-        counts: COUNTS.map(|(_, field)| sum(shard, field)),
+/// Where the counts stand.
+pub(crate) fn counts(context: &Context) -> Baseline {
+    publish(context);
+    let calls =
+        |number| CallResult::ALL.map(|r| sum(context, |shared| shared.calls.get(number, r)));
+    Baseline {
+        counts: COUNTS.map(|(_, field)| sum(context, field)).into(),
         calls: (0..=u8::MAX).map(calls).collect(),
     }
 }
 
 /// Tells what this shard has counted as it is just now: others are a moment behind.
-fn publish(shard: &Shard) {
-    let shared = &shard.shared[usize::from(shard.index)];
-    shared.publish(&shard.counters, shard.requests.len() as u64);
-    shared.publish_rest(&shard.counters);
+fn publish(context: &Context) {
+    let shared = context.published();
+    shared.publish(&context.counters);
+    shared.publish_rest(&context.counters);
 }
 
 /// Seconds of a day.
 const DAY: u64 = 86_400;
 
 /// The text of INFO, for the sections asked for.
-pub(crate) fn info(shard: &Shard, args: &Args<'_>, door: Door) -> String {
+pub(super) fn info(subject: &Subject<'_>, args: &Args<'_>) -> String {
     let asked =
         |name: &str| args.iter().skip(1).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let (all, default) = (asked("all") || asked("everything"), args.len() == 1 || asked("default"));
@@ -89,7 +94,7 @@ pub(crate) fn info(shard: &Shard, args: &Args<'_>, door: Door) -> String {
                 text.push_str("\r\n");
             }
             line(&mut text, format_args!("# {title}"));
-            write(shard, door, &mut text);
+            write(subject, &mut text);
         }
     }
     text
@@ -102,62 +107,56 @@ pub(crate) fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     text.push_str("\r\n");
 }
 
-fn sum(shard: &Shard, field: impl Fn(&Shared) -> u64) -> u64 {
-    shard.shared.iter().map(field).sum()
+fn sum(context: &Context, field: impl Fn(&Shared) -> u64) -> u64 {
+    context.shared.iter().map(field).sum()
 }
 
-fn server(shard: &Shard, door: Door, text: &mut String) {
+fn server(&Subject { context, door, .. }: &Subject<'_>, text: &mut String) {
     let mode = if door == Door::Cluster { "cluster" } else { "standalone" };
     let system = if cfg!(target_os = "linux") { "Linux" } else { "other" };
-    let uptime = shard.now.moment.since(shard.began).as_secs();
+    let uptime = context.now.moment.since(context.began).as_secs();
     line(text, format_args!("redis_version:{REDIS_VERSION}"));
     line(text, format_args!("redis_mode:{mode}"));
     line(text, format_args!("piccolo_version:{}", env!("CARGO_PKG_VERSION")));
-    line(text, format_args!("piccolo_node:{}", shard.me));
-    line(text, format_args!("piccolo_shards:{}", shard.shards));
+    line(text, format_args!("piccolo_node:{}", context.me));
+    line(text, format_args!("piccolo_shards:{}", context.shards));
     line(text, format_args!("os:{system}"));
     line(text, format_args!("arch_bits:{}", usize::BITS));
-    line(text, format_args!("process_id:{}", process(shard).id.get()));
-    line(text, format_args!("run_id:{:032x}{:08x}", shard.me.0, shard.me.0 as u32));
-    line(
-        text,
-        format_args!(
-            "tcp_port:{}",
-            shard.shared[usize::from(shard.index)].pulse().ports[door as usize].get()
-        ),
-    );
-    line(text, format_args!("server_time_usec:{}", shard.now.wall.0 * 1000));
+    line(text, format_args!("process_id:{}", process(context).id.get()));
+    line(text, format_args!("run_id:{:032x}{:08x}", context.me.0, context.me.0 as u32));
+    line(text, format_args!("tcp_port:{}", context.published().pulse().ports[door as usize].get()));
+    line(text, format_args!("server_time_usec:{}", context.now.wall.0 * 1000));
     line(text, format_args!("uptime_in_seconds:{uptime}"));
     line(text, format_args!("uptime_in_days:{}", uptime / DAY));
 }
 
-fn process(shard: &Shard) -> &Process {
-    &shard.shared[usize::from(shard.index)].pulse().process
+fn process(context: &Context) -> &Process {
+    &context.published().pulse().process
 }
 
-fn clients(shard: &Shard, _: Door, text: &mut String) {
-    line(text, format_args!("connected_clients:{}", sum(shard, |s| s.connections.get())));
-    line(text, format_args!("maxclients:{}", shard.doors.clients_max));
-    line(text, format_args!("blocked_clients:{}", sum(shard, |s| s.pulse().blocked.get())));
+fn clients(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
+    line(text, format_args!("connected_clients:{}", sum(context, |s| s.connections.get())));
+    line(text, format_args!("maxclients:{}", context.settings.doors.clients_max));
+    line(text, format_args!("blocked_clients:{}", sum(context, |s| s.pulse().blocked.get())));
 }
 
-fn memory(shard: &Shard, _: Door, text: &mut String) {
-    let used = sum(shard, |shared| shared.bytes.get());
-    let peak = shard.shared.iter().map(|shared| shared.pulse().bytes_peak.get());
+fn memory(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
+    let used = sum(context, |shared| shared.bytes.get());
+    let peak = context.shared.iter().map(|shared| shared.pulse().bytes_peak.get());
     let peak = peak.max().unwrap_or(0).max(used);
-    let resident = process(shard).resident_bytes.get();
+    let resident = process(context).resident_bytes.get();
     let sizes = [
         ("used_memory", used),
         ("used_memory_rss", resident),
         ("used_memory_peak", peak),
-        ("maxmemory", shard.memory_max as u64),
+        ("maxmemory", context.memory.node_bytes_max as u64),
     ];
     for (name, bytes) in sizes {
         line(text, format_args!("{name}:{bytes}"));
         line(text, format_args!("{name}_human:{}", human(bytes)));
     }
     line(text, format_args!("used_memory_lua:0"));
-    line(text, format_args!("maxmemory_policy:{}", shard.eviction.policy));
+    line(text, format_args!("maxmemory_policy:{}", context.memory.policy));
     // A Redis that holds nothing counts a megabyte of its own: alerts are made for such ratios.
     let ratio = resident as f64 / used.max(1 << 20) as f64;
     line(text, format_args!("mem_fragmentation_ratio:{ratio:.2}"));
@@ -172,40 +171,39 @@ fn human(bytes: u64) -> String {
     }
 }
 
-fn persistence(shard: &Shard, _: Door, text: &mut String) {
-    line(text, format_args!("loading:{}", u8::from(shard.is_loading())));
+fn persistence(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
+    line(text, format_args!("loading:{}", u8::from(context.is_loading())));
     line(text, format_args!("rdb_bgsave_in_progress:0"));
     line(text, format_args!("aof_enabled:0"));
 }
 
-fn stats(shard: &Shard, _: Door, text: &mut String) {
-    let now = counts(shard);
-    for ((name, _), (count, from)) in
-        COUNTS.iter().zip(now.counts.iter().zip(shard.counted_from.counts))
-    {
+fn stats(&Subject { context, baseline, .. }: &Subject<'_>, text: &mut String) {
+    let now = counts(context);
+    let from = baseline.counts.iter().copied().chain(std::iter::repeat(0));
+    for ((name, _), (count, from)) in COUNTS.iter().zip(now.counts.iter().zip(from)) {
         line(text, format_args!("{name}:{}", count.saturating_sub(from)));
     }
     let [commands, received, sent] =
-        [0, 1, 2].map(|index| sum(shard, |shared| shared.pulse().pace[index].get()));
+        [0, 1, 2].map(|index| sum(context, |shared| shared.pulse().pace[index].get()));
     line(text, format_args!("instantaneous_ops_per_sec:{commands}"));
     line(text, format_args!("instantaneous_input_kbps:{:.2}", received as f64 / 1024.0));
     line(text, format_args!("instantaneous_output_kbps:{:.2}", sent as f64 / 1024.0));
-    let errors: u64 = (0..=u8::MAX).map(|number| called(shard, &now, number).1).sum();
+    let errors: u64 = (0..=u8::MAX).map(|number| called(baseline, &now, number).1).sum();
     line(text, format_args!("total_error_replies:{errors}"));
     for absent in ["pubsub_channels", "pubsub_patterns", "latest_fork_usec"] {
         line(text, format_args!("{absent}:0"));
     }
 }
 
-fn replication(_: &Shard, _: Door, text: &mut String) {
+fn replication(_: &Subject<'_>, text: &mut String) {
     line(text, format_args!("role:master"));
     line(text, format_args!("connected_slaves:0"));
     line(text, format_args!("master_repl_offset:0"));
 }
 
-fn cpu(shard: &Shard, _: Door, text: &mut String) {
+fn cpu(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
     let seconds = |micros: u64| micros as f64 / 1e6;
-    let Process { system_micros, user_micros, .. } = process(shard);
+    let Process { system_micros, user_micros, .. } = process(context);
     line(text, format_args!("used_cpu_sys:{:.6}", seconds(system_micros.get())));
     line(text, format_args!("used_cpu_user:{:.6}", seconds(user_micros.get())));
     line(text, format_args!("used_cpu_sys_children:0.000000"));
@@ -213,18 +211,18 @@ fn cpu(shard: &Shard, _: Door, text: &mut String) {
 }
 
 /// How often a command was called, and how often it was answered with an error.
-fn called(shard: &Shard, now: &Counts, number: u8) -> (u64, u64) {
-    let of = |counts: &Counts| counts.calls.get(usize::from(number)).copied().unwrap_or_default();
-    let (now, from) = (of(now), of(&shard.counted_from));
+fn called(baseline: &Baseline, now: &Baseline, number: u8) -> (u64, u64) {
+    let of = |counts: &Baseline| counts.calls.get(usize::from(number)).copied().unwrap_or_default();
+    let (now, from) = (of(now), of(baseline));
     let [ok, errors, unserved] = [0, 1, 2].map(|result| now[result].saturating_sub(from[result]));
     (ok + errors + unserved, errors + unserved)
 }
 
 /// Commands are not timed one by one, so each took 0 us here.
-fn command_stats(shard: &Shard, _: Door, text: &mut String) {
-    let (now, every) = (counts(shard), command::all().iter());
+fn command_stats(&Subject { context, baseline, .. }: &Subject<'_>, text: &mut String) {
+    let (now, every) = (counts(context), command::all().iter());
     for command in every.flat_map(|row| std::iter::once(row).chain(row.subcommands())) {
-        let (calls, failed) = called(shard, &now, command.number);
+        let (calls, failed) = called(baseline, &now, command.number);
         if calls > 0 {
             line(
                 text,
@@ -238,14 +236,14 @@ fn command_stats(shard: &Shard, _: Door, text: &mut String) {
     }
 }
 
-fn cluster(shard: &Shard, door: Door, text: &mut String) {
+fn cluster(&Subject { context, door, .. }: &Subject<'_>, text: &mut String) {
     line(text, format_args!("cluster_enabled:{}", u8::from(door == Door::Cluster)));
-    line(text, format_args!("piccolo_slots_led:{}", sum(shard, |s| s.slots_led.get())));
-    line(text, format_args!("piccolo_slots_moving:{}", sum(shard, |s| s.slots_moving.get())));
+    line(text, format_args!("piccolo_slots_led:{}", sum(context, |s| s.slots_led.get())));
+    line(text, format_args!("piccolo_slots_moving:{}", sum(context, |s| s.slots_moving.get())));
 }
 
-fn keyspace(shard: &Shard, _: Door, text: &mut String) {
-    let keys = sum(shard, |s| s.keys.get());
+fn keyspace(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
+    let keys = sum(context, |s| s.keys.get());
     if keys > 0 {
         line(text, format_args!("db0:keys={keys},expires=0,avg_ttl=0"));
     }
@@ -253,7 +251,7 @@ fn keyspace(shard: &Shard, _: Door, text: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use super::human;
+    use super::*;
 
     /// What redis 7.0 writes.
     #[test]

@@ -1,19 +1,23 @@
 //! SHUTDOWN: the node begins to leave, as on SIGTERM.
 
+use super::dialogue::Dialogue;
 use crate::resp::Args;
-use crate::shard::Shard;
-use crate::shard::control::Action;
-use crate::shard::stream::StreamKey;
+use crate::shard::context::control::Action;
 
-impl Shard {
-    pub(crate) fn shutdown(&mut self, key: StreamKey, args: &Args<'_>) {
+const SYNTAX: &str = "ERR syntax error";
+const NO_ABORT: &str = "ERR SHUTDOWN ABORT is not supported: a node that has begun to leave ends";
+const NO_SAVE: &str = "ERR SHUTDOWN SAVE is not supported: nothing is kept on disk. SHUTDOWN \
+     NOSAVE moves the keys to the other nodes first";
+
+impl Dialogue<'_> {
+    pub(super) fn shutdown(&mut self, args: &Args<'_>) {
         match allowed(args) {
             Ok(()) => {
                 // No reply: like that of Redis, the connection ends.
-                self.actions.push_back(Action::Stop);
-                self.close_after_replies(key);
+                self.around.context.actions.push_back(Action::Stop);
+                self.clients.close_after_replies(self.key);
             }
-            Err(text) => self.say(key, |reply| reply.error(text)),
+            Err(text) => self.say_error(text),
         }
     }
 }
@@ -38,10 +42,3 @@ fn allowed(args: &Args<'_>) -> Result<(), &'static str> {
         _ => Ok(()),
     }
 }
-
-const SYNTAX: &str = "ERR syntax error";
-
-const NO_ABORT: &str = "ERR SHUTDOWN ABORT is not supported: a node that has begun to leave ends";
-
-const NO_SAVE: &str = "ERR SHUTDOWN SAVE is not supported: nothing is kept on disk. SHUTDOWN \
-     NOSAVE moves the keys to the other nodes first";

@@ -8,7 +8,9 @@ use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
 
-use crate::shard::Shard;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
 
 /// Parts in which the slots of a shard are looked at, for a millisecond at a time.
 const PARTS: usize = 16;
@@ -49,7 +51,7 @@ pub(crate) struct Census {
 
 impl Census {
     /// Slots or their leaders have changed: all are counted anew.
-    pub(crate) fn outdate(&mut self) {
+    pub(super) fn outdate(&mut self) {
         self.stale = true;
     }
 
@@ -57,42 +59,40 @@ impl Census {
     pub(crate) fn deadline(&self) -> Moment {
         if self.next > 0 { self.due } else { Moment::NEVER }
     }
-}
 
-impl Shard {
     /// Looks at the next part of the slots, if what was told of them may be wrong.
-    pub(crate) fn take_census(&mut self) {
-        let mut here: Vec<NodeId> = self.peers.iter().map(|peer| peer.id).collect();
-        here.retain(|node| self.presence(*node) != Presence::Away);
-        here.push(self.me);
+    pub(crate) fn take(&mut self, slots: &Slots, around: &Around, any_moves: bool) {
+        let mut here: Vec<NodeId> = around.peers.ids().collect();
+        here.retain(|node| around.presence(*node) != Presence::Away);
+        here.push(around.context.me);
         here.sort_unstable();
-        self.census.stale |= here != self.census.here || !self.moves.is_empty();
-        let now = self.now.moment;
-        let begins = self.census.stale && now >= self.census.began + COUNT;
-        if self.census.next > 0 || begins {
-            let begin = self.census.next;
+        self.stale |= here != self.here || any_moves;
+        let now = around.context.now.moment;
+        let begins = self.stale && now >= self.began + COUNT;
+        if self.next > 0 || begins {
+            let begin = self.next;
             if begin == 0 {
-                (self.census.stale, self.census.began) = (false, now);
+                (self.stale, self.began) = (false, now);
             }
-            self.census.due = now + PART;
-            let end = self.seats.len().min(begin + self.seats.len().div_ceil(PARTS));
+            self.due = now + PART;
+            let end = slots.seats.len().min(begin + slots.seats.len().div_ceil(PARTS));
             for place in begin..end {
-                self.count_copies(place, &here);
+                self.count_copies(slots, &around.context, place, &here);
             }
-            self.census.next = end;
-            if end == self.seats.len() {
-                self.tell_census();
+            self.next = end;
+            if end == slots.seats.len() {
+                self.tell(&around.context);
             }
         }
-        self.census.here = here;
+        self.here = here;
     }
 
-    fn tell_census(&mut self) {
-        let counts = std::mem::take(&mut self.census.counts);
-        self.census.next = 0;
+    fn tell(&mut self, context: &Context) {
+        let counts = std::mem::take(&mut self.counts);
+        self.next = 0;
         // Once more until it stays the same: followers say by and by what they have.
-        self.census.stale |= counts != std::mem::replace(&mut self.census.told, counts);
-        let shared = &self.shared[usize::from(self.index)];
+        self.stale |= counts != std::mem::replace(&mut self.told, counts);
+        let shared = context.published();
         shared.slots_backed.set(counts.backed);
         shared.slots_short.set(counts.short);
         shared.slots_stranded.set(counts.stranded);
@@ -100,19 +100,19 @@ impl Shard {
     }
 
     /// Counts the slot at `place`; `here` are the nodes that can be reached.
-    fn count_copies(&mut self, place: usize, here: &[NodeId]) {
-        let Some(group) = self.seats[place].group.as_deref() else { return };
+    fn count_copies(&mut self, slots: &Slots, context: &Context, place: usize, here: &[NodeId]) {
+        let Some(group) = slots.seats[place].group.as_deref() else { return };
         let is_here = |node: NodeId| here.binary_search(&node).is_ok();
-        let counts = &mut self.census.counts;
+        let counts = &mut self.counts;
         if has_majority(group, &is_here) {
             if group.is_leader() {
                 let copies = group.copies(&is_here);
                 counts.backed += 1;
-                counts.short += u64::from(copies < self.wish.placement.replicas());
+                counts.short += u64::from(copies < context.wish.placement.replicas());
             }
-        } else if goes_on_at(group, &is_here) == Some(self.me) {
+        } else if goes_on_at(group, &is_here) == Some(context.me) {
             counts.stranded += 1;
-            counts.stranded_keys += self.seats[place].table.len() as u64;
+            counts.stranded_keys += slots.seats[place].table.len() as u64;
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use piccolo_schema::time::UnixMillis;
 
-use crate::shard::Shard;
+use crate::shard::around::Around;
+use crate::shard::slots::Slots;
 
 /// Entries that one look for ended ones sees at most: about a millisecond, if all have ended and
 /// are deleted.
@@ -31,46 +32,51 @@ struct Calm {
     until: UnixMillis,
 }
 
-impl Shard {
+impl Expiry {
     /// Deletes entries that have ended, as changes of their slots; a bounded number of slots and
     /// entries at a time.
-    pub(crate) fn expire(&mut self) {
-        let (wall, changes) = (self.now.wall, self.counters.tally.changes());
-        if self.expiry.calm.is_some_and(|calm| calm.changes == changes && wall < calm.until) {
-            self.expiry.goes_on = false;
+    pub(crate) fn sweep(&mut self, slots: &mut Slots, around: &mut Around) {
+        let (wall, changes) = (around.context.now.wall, around.context.counters.tally.changes());
+        if self.calm.is_some_and(|calm| calm.changes == changes && wall < calm.until) {
+            self.goes_on = false;
             return;
         }
         let (mut left, mut ended) = (EXPIRY_ENTRIES, 0);
         let mut first = UnixMillis(u64::MAX);
-        for _ in 0..self.seats.len() {
-            let place = self.expiry.place;
-            first = first.min(self.seats[place].table.first_expiry().unwrap_or(first));
+        for _ in 0..slots.seats.len() {
+            let place = self.place;
+            first = first.min(slots.seats[place].table.first_expiry().unwrap_or(first));
             // Onwards even from a table that was not seen to its end, which goes on from there
             // when its turn comes again: a large one may always have something to end.
-            self.expiry.place = if place + 1 < self.seats.len() { place + 1 } else { 0 };
-            let (seen, deleted) = self.expire_at(place, left);
+            self.place = if place + 1 < slots.seats.len() { place + 1 } else { 0 };
+            let (seen, deleted) = expire_at(slots, around, place, left);
             (left, ended) = (left.saturating_sub(seen), ended + deleted);
             if left == 0 {
                 break;
             }
         }
-        self.expiry.goes_on = left == 0 && ended * ENDED_AMONG >= EXPIRY_ENTRIES;
-        self.expiry.calm = (wall < first).then_some(Calm { changes, until: first });
+        self.goes_on = left == 0 && ended * ENDED_AMONG >= EXPIRY_ENTRIES;
+        self.calm = (wall < first).then_some(Calm { changes, until: first });
     }
+}
 
-    /// Returns how many entries were seen, and how many of them deleted.
-    fn expire_at(&mut self, place: usize, entries_max: usize) -> (usize, usize) {
-        let (wall, seat) = (self.now.wall, &self.seats[place]);
-        // The table lies in the seat, the group elsewhere: few tables have anything to end.
-        if seat.table.first_expiry().is_none_or(|at| at > wall)
-            || seat.group.as_ref().is_none_or(|group| !group.serves())
-        {
-            return (0, 0);
-        }
-        let mut swept = (0, 0);
-        self.change(place, |keyspace| swept = keyspace.sweep(entries_max));
-        swept
+/// Returns how many entries were seen, and how many of them deleted.
+fn expire_at(
+    slots: &mut Slots,
+    around: &mut Around,
+    place: usize,
+    entries_max: usize,
+) -> (usize, usize) {
+    let (wall, seat) = (around.context.now.wall, &slots.seats[place]);
+    // The table lies in the seat, the group elsewhere: few tables have anything to end.
+    if seat.table.first_expiry().is_none_or(|at| at > wall)
+        || seat.group.as_ref().is_none_or(|group| !group.serves())
+    {
+        return (0, 0);
     }
+    let mut swept = (0, 0);
+    slots.change(around, place, |keyspace| swept = keyspace.sweep(entries_max));
+    swept
 }
 
 #[cfg(test)]
@@ -78,11 +84,12 @@ mod tests {
     use std::time::Duration;
 
     use piccolo_schema::key_slot::slot_of;
-    use piccolo_schema::time::{Moment, Now, UnixMillis};
+    use piccolo_schema::time::{Moment, Now};
 
     use super::*;
-    use crate::shard::TEND;
+    use crate::shard::Shard;
     use crate::shard::testing::leader;
+    use crate::shard::turn::TEND;
 
     /// One that has counted its slots already.
     fn shard() -> Shard {
@@ -94,24 +101,24 @@ mod tests {
 
     /// Writes an entry that ends in so many milliseconds.
     fn put(shard: &mut Shard, key: &str, millis: u64) {
-        let place = shard.place(slot_of(key.as_bytes()));
-        let ends = UnixMillis(shard.now.wall.0 + millis);
-        shard.change(place, |keyspace| {
+        let place = shard.slots.place(slot_of(key.as_bytes()));
+        let ends = UnixMillis(shard.around.context.now.wall.0 + millis);
+        shard.slots.change(&mut shard.around, place, |keyspace| {
             let key = keyspace.key(key.as_bytes());
             keyspace.put(key, b"v", Some(ends));
         });
     }
 
     fn wait(shard: &mut Shard, time: Duration) {
-        let wall = UnixMillis(shard.now.wall.0 + time.as_millis() as u64);
-        shard.set_now(Now { moment: shard.now.moment + time, wall });
+        let wall = UnixMillis(shard.around.context.now.wall.0 + time.as_millis() as u64);
+        shard.set_now(Now { moment: shard.around.context.now.moment + time, wall });
         shard.turn();
     }
 
     /// Turns that the shard takes without waiting.
     fn turns_at_once(shard: &mut Shard) -> usize {
         let mut turns = 0;
-        while shard.deadline() <= shard.now.moment && turns < 1000 {
+        while shard.deadline() <= shard.around.context.now.moment && turns < 1000 {
             shard.turn();
             turns += 1;
         }
@@ -129,7 +136,7 @@ mod tests {
             put(&mut shard, "{large}0", 1);
             wait(&mut shard, TEND);
         }
-        assert!(shard.seats[shard.place(slot_of(b"other"))].table.is_empty());
+        assert!(shard.slots.seats[shard.slots.place(slot_of(b"other"))].table.is_empty());
     }
 
     #[test]
@@ -141,7 +148,11 @@ mod tests {
             }
             wait(&mut shard, Duration::from_millis(100));
             let turns = turns_at_once(&mut shard);
-            assert_eq!((shard.counters.tally.led(), turns), (0, 20_000 / EXPIRY_ENTRIES), "{key}");
+            assert_eq!(
+                (shard.around.context.counters.tally.led(), turns),
+                (0, 20_000 / EXPIRY_ENTRIES),
+                "{key}"
+            );
         }
     }
 
@@ -150,12 +161,15 @@ mod tests {
         let mut shard = shard();
         put(&mut shard, "later", 60_000);
         wait(&mut shard, TEND);
-        assert!(shard.expiry.calm.is_some(), "nothing has to be looked at for a minute");
+        assert!(
+            shard.maintenance.expiry.calm.is_some(),
+            "nothing has to be looked at for a minute"
+        );
         put(&mut shard, "soon", 100);
         wait(&mut shard, Duration::from_millis(100));
-        assert_eq!(shard.counters.tally.led(), 1);
+        assert_eq!(shard.around.context.counters.tally.led(), 1);
         wait(&mut shard, Duration::from_mins(1));
-        assert_eq!(shard.counters.tally.led(), 0);
+        assert_eq!(shard.around.context.counters.tally.led(), 0);
     }
 
     #[test]
@@ -169,6 +183,6 @@ mod tests {
         for _ in 0..20 {
             wait(&mut shard, TEND);
         }
-        assert_eq!(shard.counters.tally.led(), 19_000);
+        assert_eq!(shard.around.context.counters.tally.led(), 19_000);
     }
 }

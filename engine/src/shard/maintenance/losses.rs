@@ -1,7 +1,6 @@
 //! What went with nodes that are gone, or while this one was cut off, in one line for all slots
 //! that were lost together: there are hundreds, and a shard finds them out one look after another.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
@@ -16,18 +15,15 @@ const QUIET: Duration = Duration::from_secs(1);
 /// How long the operator waits at most while there are more.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
-/// Time between two snapshots of a slot that cannot be read.
-pub(crate) const UNREADABLE_REST: Duration = Duration::from_secs(5);
-
 /// How many slots, the first and the last of them, and what this node had of them.
 #[derive(Debug, Default)]
-struct Tally {
+struct Toll {
     count: usize,
     ends: Option<(Slot, Slot)>,
     keys: usize,
 }
 
-impl Tally {
+impl Toll {
     fn add(&mut self, slot: Slot, keys: usize) {
         self.count += 1;
         let (first, last) = self.ends.unwrap_or((slot, slot));
@@ -47,19 +43,17 @@ impl Tally {
 /// Losses that the operator has not been told of yet.
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
-    begun: Tally,
-    revived: Tally,
-    overtaken: Tally,
-    unreadable: Tally,
-    /// Slots of which no snapshot is taken until then.
-    resting: BTreeMap<Slot, Moment>,
+    begun: Toll,
+    revived: Toll,
+    overtaken: Toll,
+    unreadable: Toll,
     /// When the first and the last of them was noted.
     noted: Option<(Moment, Moment)>,
 }
 
 impl Losses {
     /// Notes a slot that begins anew here with nothing.
-    pub(crate) fn begins(&mut self, slot: Slot, now: Moment) {
+    pub(super) fn begins(&mut self, slot: Slot, now: Moment) {
         self.begun.add(slot, 0);
         self.note(now);
     }
@@ -71,25 +65,15 @@ impl Losses {
     }
 
     /// Notes a slot that others began anew while this node led it, and the keys that go with it.
-    pub(crate) fn overtaken(&mut self, slot: Slot, keys: usize, now: Moment) {
+    pub(super) fn overtaken(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.overtaken.add(slot, keys);
         self.note(now);
     }
 
-    /// Notes a slot of which a change cannot be read here, or a piece of a snapshot: the next one
-    /// may be the same, and waits.
-    pub(crate) fn unreadable(&mut self, slot: Slot, piece: bool, now: Moment) {
-        if piece {
-            self.resting.insert(slot, now + UNREADABLE_REST);
-        }
+    /// Notes a slot of which a change cannot be read here, or a piece of a snapshot.
+    pub(super) fn unreadable(&mut self, slot: Slot, now: Moment) {
         self.unreadable.add(slot, 0);
         self.note(now);
-    }
-
-    /// Whether a snapshot of a slot comes too early after one that could not be read.
-    pub(crate) fn rests(&mut self, slot: Slot, now: Moment) -> bool {
-        self.resting.retain(|_, until| *until > now);
-        self.resting.contains_key(&slot)
     }
 
     fn note(&mut self, now: Moment) {
@@ -103,9 +87,7 @@ impl Losses {
         if now.since(last) < QUIET && now.since(first) < QUIET_MAX {
             return Vec::new();
         }
-        let resting = std::mem::take(&mut self.resting);
-        let next = Self { resting, ..Self::default() };
-        let Self { begun, revived, overtaken, unreadable, .. } = std::mem::replace(self, next);
+        let Self { begun, revived, overtaken, unreadable, .. } = std::mem::take(self);
         let lines = [
             data_lost(shard, &begun),
             went_on(shard, &revived),
@@ -117,7 +99,7 @@ impl Losses {
 }
 
 /// What the operator is told of slots that begin anew.
-fn data_lost(shard: u16, begun: &Tally) -> Option<String> {
+fn data_lost(shard: u16, begun: &Toll) -> Option<String> {
     let (slots, they) = begun.named("it begins", "they begin")?;
     Some(format!(
         "DATA LOST: shard {shard} had {slots} whose only copy was on nodes that are gone; {they} \
@@ -126,7 +108,7 @@ fn data_lost(shard: u16, begun: &Tally) -> Option<String> {
 }
 
 /// What the operator is told of slots whose other replicas are gone.
-fn went_on(shard: u16, revived: &Tally) -> Option<String> {
+fn went_on(shard: u16, revived: &Toll) -> Option<String> {
     let (slots, they) = revived.named("it goes", "they go")?;
     Some(format!(
         "shard {shard}: {slots} lost the majority of replicas; {they} on here, in a new era, with \
@@ -137,8 +119,8 @@ fn went_on(shard: u16, revived: &Tally) -> Option<String> {
 
 /// What the operator is told of slots that others began anew while this node was cut off or stood
 /// still.
-fn taken_over(shard: u16, overtaken: &Tally) -> Option<String> {
-    let &Tally { count, keys, ends: Some(_) } = overtaken else { return None };
+fn taken_over(shard: u16, overtaken: &Toll) -> Option<String> {
+    let &Toll { count, keys, ends: Some(_) } = overtaken else { return None };
     let lost = if keys == 0 { "" } else { "DATA LOST: " };
     Some(format!(
         "{lost}shard {shard}: others took {} over while they did not hear this node; {} here",
@@ -148,7 +130,7 @@ fn taken_over(shard: u16, overtaken: &Tally) -> Option<String> {
 }
 
 /// What the operator is told of slots of which this node cannot read what it is sent.
-fn not_understood(shard: u16, unreadable: &Tally) -> Option<String> {
+fn not_understood(shard: u16, unreadable: &Toll) -> Option<String> {
     let (slots, they) = unreadable.named("it is", "they are")?;
     Some(format!(
         "shard {shard}: what other nodes send of {slots} cannot be read here; {they} not held \
@@ -175,7 +157,7 @@ mod tests {
         losses.begins(slot(7), after(0));
         losses.goes_on(slot(8), 1, after(0));
         losses.overtaken(slot(9), 0, after(0));
-        losses.unreadable(slot(5), false, after(0));
+        losses.unreadable(slot(5), after(0));
         assert_eq!(
             losses.due(3, after(1000)),
             [

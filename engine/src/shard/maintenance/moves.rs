@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
-use piccolo_ring::group::{ANY_RING, Group, Lane, Presence, Step};
+use piccolo_ring::group::{ANY_RING, Presence, Step};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Moment;
 
-use super::queue::MoveBudget;
+use super::move_queue::MoveQueue;
 use super::repeats::REPEAT;
-use crate::shard::Shard;
-use crate::shard::peers::link::{BULK_BYTES_AIM, Peer};
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
 use crate::store::record::Record;
 
 /// Slots that a turn looks at, whether they should move, at most: some tenths of a millisecond.
@@ -27,77 +28,86 @@ const TURN_BYTES_MAX: usize = 512 << 10;
 const PIECE_BYTES_AIM: usize = 64 << 10;
 
 /// Time from when slots on the move take steps to when they take the next ones. Those of many slots
-/// share turns, frames and calls of the system then: a third less work for each key. With 5 ms it
-/// is no less, and clients wait longer.
+/// share turns, frames and calls of the system then: a third less work for each key. A longer time
+/// saves nothing more, and clients wait longer.
 const STEPS: Duration = Duration::from_millis(2);
 
-impl Shard {
-    /// Looks at every slot anew: wishes or members have changed.
-    pub(crate) fn review(&mut self) {
-        self.queue.clear();
-        let slots: Vec<Slot> = self.led().map(Group::slot).collect();
-        self.queue.wishes.extend(slots);
-        self.note_losses();
-        // Whoever follows may belong elsewhere now, and wait to be told so.
-        let replicas = (0..self.seats.len()).filter(|place| !self.is_settled(*place));
-        let unsettled: Vec<Slot> = replicas.map(|place| self.slot_at(place)).collect();
-        self.unsettled.extend(unsettled);
-        self.slot_count.note_all(self.share);
+/// The slots of a shard that move, and those that wait to.
+#[derive(Debug, Default)]
+pub(crate) struct Moves {
+    under_way: Vec<Slot>,
+    pub(crate) queue: MoveQueue,
+    /// Bytes of entries that may still go into snapshots in this turn.
+    bytes_left: usize,
+}
+
+impl Moves {
+    /// Number of slots on the move.
+    #[inline]
+    pub(crate) fn under_way(&self) -> usize {
+        self.under_way.len()
     }
 
-    /// Says what moves may take of the node: as [`MoveBudget::SLOTS_EACH`] unless said.
-    pub fn set_move_budget(&mut self, budget: MoveBudget) {
-        self.queue.limit(budget, self.shards);
+    /// Has a slot looked at if it should move, and does not.
+    pub(super) fn note_stray(&self, slots: &mut Slots, around: &Around, slot: Slot) {
+        let strays = slots.step_of(around, slot).is_some_and(|step| step != Step::Settled);
+        if strays && !self.under_way.contains(&slot) {
+            slots.marks.wishes.insert(slot);
+        }
+    }
+
+    /// Does what is due. Returns whether a move has come to its end.
+    #[inline]
+    pub(super) fn tend(&mut self, slots: &mut Slots, around: &mut Around) -> bool {
+        if !slots.marks.wishes.is_empty() && around.context.wish.settled {
+            self.sort_wishes(slots, around);
+        }
+        (!self.under_way.is_empty() || self.queue.has_next()) && self.take_steps(slots, around)
     }
 
     /// Takes the next steps of slots on the move, and begins with others while there is room.
-    pub(crate) fn tend_moves(&mut self) {
-        if self.wish.settled {
-            self.sort_wishes();
-        }
-        if self.moves.is_empty() && !self.queue.has_next() {
-            return;
-        }
-        let now = self.now.moment;
+    fn take_steps(&mut self, slots: &mut Slots, around: &mut Around) -> bool {
+        let now = around.context.now.moment;
         self.queue.woken = now < self.queue.due;
         if self.queue.woken {
-            return;
+            return false;
         }
         self.queue.due = now + STEPS;
-        if self.wish.settled {
-            self.begin_moves();
+        if around.context.wish.settled {
+            self.begin_moves(slots, around);
         }
-        for index in (0..self.moves.len()).rev() {
-            let slot = self.moves[index];
-            if !self.move_on(slot) {
-                self.moves.swap_remove(index);
-                self.counters.moved += 1;
-                self.census.outdate();
+        let before = self.under_way.len();
+        for index in (0..before).rev() {
+            let slot = self.under_way[index];
+            if !self.move_on(slots, around, slot) {
+                self.under_way.swap_remove(index);
+                around.context.counters.moved += 1;
                 self.queue.openings.remove(&slot);
             }
         }
-        let mut budget = TURN_BYTES_MAX;
+        self.bytes_left = TURN_BYTES_MAX;
         self.queue.hurries = false;
         // Another one first each time, so that a large slot does not starve the others.
-        let first = self.moves.len().min(1);
-        self.moves.rotate_left(first);
-        for index in 0..self.moves.len() {
-            self.send_snapshots(self.moves[index], &mut budget);
+        let first = self.under_way.len().min(1);
+        self.under_way.rotate_left(first);
+        for index in 0..self.under_way.len() {
+            self.send_snapshots(slots, around, self.under_way[index]);
         }
-        if budget == 0 {
+        if self.bytes_left == 0 {
             self.queue.due = now + STEPS / 2;
         }
+        self.under_way.len() < before
     }
 
     /// Finds out which slots should move, and which of them cannot wait.
-    fn sort_wishes(&mut self) {
+    fn sort_wishes(&mut self, slots: &mut Slots, around: &Around) {
         for _ in 0..LOOKS_MAX {
-            let Some(slot) = self.queue.wishes.pop() else { return };
-            let step = self.step_of(slot).filter(|step| *step != Step::Settled);
-            let Some(step) = step.filter(|_| !self.moves.contains(&slot)) else { continue };
-            if self.is_blocked(slot, step) {
+            let Some(slot) = slots.marks.wishes.pop() else { return };
+            let step = slots.step_of(around, slot).filter(|step| *step != Step::Settled);
+            let Some(step) = step.filter(|_| !self.under_way.contains(&slot)) else { continue };
+            if self.is_blocked(around, slot, step) {
                 self.queue.blocked.push(slot);
-            } else if self.is_urgent(slot) {
+            } else if is_urgent(slots, around, slot) {
                 self.queue.patient.remove(slot);
                 self.queue.urgent.insert(slot);
             } else if !self.queue.urgent.contains(slot) {
@@ -108,184 +118,161 @@ impl Shard {
 
     /// Begins with slots that wait. Each kind has room of its own: those that may take long, since
     /// their bytes are limited, must not hold up those that cannot wait.
-    fn begin_moves(&mut self) {
+    fn begin_moves(&mut self, slots: &Slots, around: &Around) {
         if !self.queue.has_next() {
             return;
         }
-        let urgent = self.moves.iter().filter(|slot| self.is_urgent(**slot)).count();
-        let patient = self.moves.len() - urgent;
-        self.queue.begin((urgent, patient), self.now.moment, &mut self.moves);
-    }
-
-    /// Whether keys could be lost while a slot led here waits to move: it has fewer copies than
-    /// there are nodes for, or this node goes and takes along what it still holds.
-    fn is_urgent(&self, slot: Slot) -> bool {
-        let is_here = |node| self.presence(node) == Presence::Here;
-        let group = self.seats[self.place(slot)].group.as_ref();
-        let copies = group.map_or(0, |group| group.copies(&is_here));
-        self.wish.leaving || copies < self.wish.placement.owners(slot).len()
-    }
-
-    /// The step that a slot led here should take.
-    pub(crate) fn step_of(&self, slot: Slot) -> Option<Step> {
-        let seat = &self.seats[self.place(slot)];
-        let group = seat.group.as_ref().filter(|group| group.is_leader())?;
-        Some(group.next_step(self.wish.placement.owners(slot), &|node| self.presence(node)))
-    }
-
-    /// How another node is, as far as moves depend on it.
-    pub(crate) fn presence(&self, node: NodeId) -> Presence {
-        let open = |peer: &Peer| peer.id == node && peer.ordinary.open && peer.bulk.open;
-        if self.elections.is_silent(node) || !self.peers.iter().any(open) {
-            Presence::Away
-        } else if self.members.is_leaving(node) {
-            Presence::Leaving
-        } else {
-            Presence::Here
-        }
+        let urgent = self.under_way.iter().filter(|slot| is_urgent(slots, around, **slot)).count();
+        let patient = self.under_way.len() - urgent;
+        self.queue.begin(urgent, patient, around.context.now.moment, &mut self.under_way);
     }
 
     /// Takes steps of one slot until it has to wait for an answer. Returns false if there are no
     /// more, or if the next one has to wait for a node that cannot be reached: that may take long,
     /// and must not hold up slots that move elsewhere.
-    fn move_on(&mut self, slot: Slot) -> bool {
-        let place = self.place(slot);
+    fn move_on(&mut self, slots: &mut Slots, around: &mut Around, slot: Slot) -> bool {
+        let place = slots.place(slot);
         loop {
-            let Some(step) = self.step_of(slot) else { return false };
+            let Some(step) = slots.step_of(around, slot) else { return false };
             match step {
                 Step::Settled => return false,
                 Step::Wait => return true,
-                step if self.is_blocked(slot, step) => {
+                step if self.is_blocked(around, slot, step) => {
                     self.queue.blocked.push(slot);
                     return false;
                 }
                 Step::Resync(_) => return true,
-                Step::Learn(_) | Step::Promote(_) | Step::Transfer(_) if !self.wish.settled => {
+                Step::Learn(_) | Step::Promote(_) | Step::Transfer(_)
+                    if !around.context.wish.settled =>
+                {
                     return true;
                 }
                 step => {
                     if matches!(step, Step::Learn(_)) {
-                        self.queue.adds_copy(self.now.moment);
+                        self.queue.adds_copy(around.context.now.moment);
                     }
-                    self.unsettled.insert(slot);
-                    self.with_group(place, |group, _, out| group.take_step(step, out));
+                    slots.marks.unsettled.insert(slot);
+                    slots.with_group(around, place, |group, _, out| group.take_step(step, out));
                 }
             }
         }
     }
 
     /// Whether a step needs a node that cannot be reached now, or comes too early.
-    fn is_blocked(&self, slot: Slot, step: Step) -> bool {
+    fn is_blocked(&self, around: &Around, slot: Slot, step: Step) -> bool {
         match step {
             Step::Transfer(to) if self.queue.is_gift_of(slot, to) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
-                self.presence(node) == Presence::Away
+                around.presence(node) == Presence::Away
             }
             Step::Settled | Step::Wait | Step::Remove(_) => false,
         }
     }
 
     /// Opens snapshots that are needed and sends what the budget and the links have room for.
-    fn send_snapshots(&mut self, slot: Slot, budget: &mut usize) {
-        let place = self.place(slot);
+    fn send_snapshots(&mut self, slots: &mut Slots, around: &mut Around, slot: Slot) {
+        let place = slots.place(slot);
         // Who leaves gives its slots to whoever is there, though the others have a place for the
         // dead on their ring.
-        let ring = if self.wish.leaving { ANY_RING } else { self.wish.placement.digest() };
-        let Some(group) = &self.seats[place].group else { return };
+        let ring = if around.context.wish.leaving {
+            ANY_RING
+        } else {
+            around.context.wish.placement.digest()
+        };
+        let Some(group) = &slots.seats[place].group else { return };
         let lacking: Vec<NodeId> = group.lacking().collect();
         if lacking.is_empty() && group.snapshots().next().is_none() {
             return;
         }
-        let urgent = self.is_urgent(slot);
+        let urgent = is_urgent(slots, around, slot);
         for node in lacking {
-            if self.has_bulk_room(node) && !self.opened_just_now(slot, node) {
-                self.queue.openings.insert(slot, (node, self.now.moment));
-                self.counters.snapshots += 1;
-                let number = self.counters.snapshots;
-                self.with_group(place, |group, _, out| {
+            if around.peers.has_bulk_room(node)
+                && !self.opened_just_now(&around.context, slot, node)
+            {
+                self.queue.openings.insert(slot, (node, around.context.now.moment));
+                around.context.counters.snapshots += 1;
+                let number = around.context.counters.snapshots;
+                slots.with_group(around, place, |group, _, out| {
                     group.open_snapshot(node, number, ring, out);
                 });
             }
         }
-        let Some(group) = &self.seats[place].group else { return };
+        let Some(group) = &slots.seats[place].group else { return };
         let open: Vec<_> = group.snapshots().collect();
         for (node, _, cursor) in open {
-            self.send_pieces(place, node, cursor, urgent, budget);
+            self.send_pieces(slots, around, place, node, cursor, urgent);
         }
     }
 
     /// Goes on with one snapshot for as long as it may.
     fn send_pieces(
         &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
         place: usize,
         node: NodeId,
         cursor: u64,
         urgent: bool,
-        budget: &mut usize,
     ) {
-        let (now, mut from) = (self.now.moment, Some(cursor));
-        while let Some(cursor) = from.filter(|_| *budget > 0 && self.has_bulk_room(node)) {
+        let (now, mut from) = (around.context.now.moment, Some(cursor));
+        while let Some(cursor) =
+            from.filter(|_| self.bytes_left > 0 && around.peers.has_bulk_room(node))
+        {
             if !urgent && !self.queue.pace.allows(now) {
                 return;
             }
-            let before = self.counters.snapshot_bytes;
-            from = self.send_piece(place, node, cursor, budget);
+            let before = around.context.counters.snapshot_bytes;
+            from = self.send_piece(slots, around, place, node, cursor);
             if urgent {
                 self.queue.hurries = true;
                 self.queue.pace.give_way(now);
             } else {
-                self.queue.pace.spend(self.counters.snapshot_bytes - before, now);
+                self.queue.pace.spend(around.context.counters.snapshot_bytes - before, now);
             }
         }
     }
 
-    /// Whether the bulk link to a node is open and takes more. Nothing is sent to one that is
-    /// silent.
-    fn has_bulk_room(&self, node: NodeId) -> bool {
-        !self.elections.is_silent(node)
-            && self.waiting(node, Lane::Bulk).is_some_and(|bytes| bytes <= BULK_BYTES_AIM)
-    }
-
     /// Whether a snapshot for the same node was begun a moment ago: it was refused or lost, and the
     /// next one may be. A ring that the other end does not see yet takes a while to get there.
-    fn opened_just_now(&self, slot: Slot, node: NodeId) -> bool {
+    fn opened_just_now(&self, context: &Context, slot: Slot, node: NodeId) -> bool {
         self.queue
             .openings
             .get(&slot)
-            .is_some_and(|(to, at)| *to == node && self.now.moment.since(*at) < REPEAT)
+            .is_some_and(|(to, at)| *to == node && context.now.moment.since(*at) < REPEAT)
     }
 
     fn send_piece(
         &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
         place: usize,
         node: NodeId,
         cursor: u64,
-        budget: &mut usize,
     ) -> Option<u64> {
         let mut records = Vec::new();
-        let next = self.seats[place].table.walk(&self.hasher, cursor, |_, entry| {
+        let next = slots.seats[place].table.walk(&around.context.hasher, cursor, |_, entry| {
             Record::Put(entry).write(&mut records);
             records.len() < PIECE_BYTES_AIM
         });
-        *budget = budget.saturating_sub(records.len() + 64);
-        self.counters.snapshot_bytes += records.len() as u64;
+        self.bytes_left = self.bytes_left.saturating_sub(records.len() + 64);
+        around.context.counters.snapshot_bytes += records.len() as u64;
         let records = Records::from(records);
-        self.with_group(place, |group, _, out| group.send_piece(node, records, next, out));
+        slots.with_group(around, place, |group, _, out| group.send_piece(node, records, next, out));
         next
     }
 
-    /// When moves or repetitions next have work.
-    pub(crate) fn moves_deadline(&self) -> Moment {
-        let (now, resume) = (self.now.moment, self.repeats.deadline(self.now.moment));
-        if !self.moves.is_empty() {
+    /// When moves next have work, or the repetitions that `resume` then.
+    pub(crate) fn deadline(&self, slots: &Slots, context: &Context, resume: Moment) -> Moment {
+        let now = context.now.moment;
+        if !self.under_way.is_empty() {
             let due = self.queue.due;
             // Whatever moves without sending much goes on by the answers of others.
             let waits = !self.queue.woken && !self.queue.hurries && !self.queue.pace.allows(now);
             return if waits { self.queue.pace.deadline().max(due).min(resume) } else { due };
         }
-        if !self.wish.settled {
+        if !context.wish.settled {
             resume
-        } else if !self.queue.wishes.is_empty() {
+        } else if !slots.marks.wishes.is_empty() {
             now
         } else if self.queue.has_next() {
             self.queue.starts.deadline().max(self.queue.due).min(resume)
@@ -293,4 +280,13 @@ impl Shard {
             resume
         }
     }
+}
+
+/// Whether keys could be lost while a slot led here waits to move: it has fewer copies than
+/// there are nodes for, or this node goes and takes along what it still holds.
+fn is_urgent(slots: &Slots, around: &Around, slot: Slot) -> bool {
+    let is_here = |node| around.presence(node) == Presence::Here;
+    let group = slots.seats[slots.place(slot)].group.as_ref();
+    let copies = group.map_or(0, |group| group.copies(&is_here));
+    around.context.wish.leaving || copies < around.context.wish.placement.owners(slot).len()
 }

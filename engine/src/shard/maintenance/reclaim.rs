@@ -1,4 +1,4 @@
-//! Memory on its way back to the system: tables that were dropped, and what lies between entries.
+//! Memory between entries, on its way back to the system.
 //!
 //! While the process takes much more than what it holds, each shard goes over its tables and moves
 //! entries out of places that they share with few others: a little every millisecond, so that
@@ -10,11 +10,9 @@ use piccolo_schema::time::Moment;
 
 use crate::allocator;
 use crate::measures::counters::Shared;
-use crate::shard::Shard;
-use crate::store::{Mover, SlotTable};
-
-/// Entries of dropped tables that a turn gives back at most.
-const GRAVE_ENTRIES: usize = 2048;
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
+use crate::store::Mover;
 
 /// Bytes that a process takes beside what it holds: the program, its buffers and its stacks.
 const PROGRAM_BYTES: u64 = 32 << 20;
@@ -25,7 +23,7 @@ const IDLE_SHARE: u64 = 10;
 /// Work of one step, in bytes moved: some 100 us.
 const STEP_BYTES: usize = 128 << 10;
 
-/// The same at most, where the process takes twice of what it holds, or more: then it may soon be
+/// Work of a step where the process takes twice of what it holds, or more: then it may soon be
 /// ended for want of memory.
 const STEP_BYTES_MAX: usize = 8 * STEP_BYTES;
 
@@ -52,8 +50,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Where a shard is at it.
 #[derive(Debug)]
 pub(crate) struct Reclaim {
-    /// Tables that were dropped.
-    pub(crate) graves: Vec<SlotTable>,
     mover: Mover,
     /// The seat that it is at.
     place: usize,
@@ -72,7 +68,6 @@ impl Reclaim {
     /// Nothing is to be given back.
     pub(crate) fn new() -> Self {
         Self {
-            graves: Vec::new(),
             mover: Mover::default(),
             place: 0,
             due: Moment::NEVER,
@@ -83,14 +78,39 @@ impl Reclaim {
         }
     }
 
-    /// Drops the next entries of a table.
-    #[inline]
-    pub(crate) fn bury(&mut self) {
-        if let Some(grave) = self.graves.last_mut()
-            && grave.drop_step(GRAVE_ENTRIES)
-        {
-            self.graves.pop();
+    /// Begins a round over all tables if that may give memory back.
+    #[cold]
+    pub(crate) fn look(&mut self, context: &Context) {
+        let resident = resident_bytes(context);
+        let held = |shared: &Shared| shared.bytes.get() + shared.clients_bytes.get();
+        self.step_bytes = step_bytes(context.shared.iter().map(held).sum(), resident);
+        let grows = resident > self.resident_then + self.resident_then / IDLE_SHARE;
+        let rests = context.now.moment < self.rests_until && !grows;
+        if self.due == Moment::NEVER && self.step_bytes > 0 && !rests {
+            (self.began, self.due) = (context.now.moment, context.now.moment);
         }
+    }
+
+    /// Does the next step of a round.
+    #[cold]
+    pub(crate) fn step(&mut self, slots: &mut Slots, context: &Context) {
+        let resident = resident_bytes(context);
+        let Self { mover, place, due, began, step_bytes, rests_until, resident_then } = self;
+        let (mut work, mut empty) = ((*step_bytes).max(STEP_BYTES), 0);
+        while work > 0 && empty < EMPTY_MAX {
+            let Some(seat) = slots.seats.get_mut(*place) else {
+                allocator::give_back();
+                let little = mover.moved < context.counters.tally.bytes() / MOVED_SHARE;
+                let rest = REST.max(context.now.moment.since(*began) * REST_ROUNDS);
+                *rests_until = context.now.moment + if little { rest } else { PAUSE };
+                (*place, *due, *resident_then, mover.moved) = (0, Moment::NEVER, resident, 0);
+                return;
+            };
+            empty += usize::from(seat.table.is_empty());
+            let passed = seat.table.change_uncounted(|table| mover.pass(table, &mut work));
+            *place += usize::from(passed);
+        }
+        *due = context.now.moment + STEP;
     }
 }
 
@@ -102,48 +122,9 @@ fn step_bytes(held: u64, resident: u64) -> usize {
     shares.saturating_mul(STEP_BYTES).min(STEP_BYTES_MAX)
 }
 
-impl Shard {
-    /// Begins a round over all tables if that may give memory back.
-    #[cold]
-    pub(crate) fn look_for_fragments(&mut self) {
-        let resident = self.resident_bytes();
-        let held = |shared: &Shared| shared.bytes.get() + shared.clients_bytes.get();
-        let reclaim = &mut self.reclaim;
-        reclaim.step_bytes = step_bytes(self.shared.iter().map(held).sum(), resident);
-        let grows = resident > reclaim.resident_then + reclaim.resident_then / IDLE_SHARE;
-        let rests = self.now.moment < reclaim.rests_until && !grows;
-        if reclaim.due == Moment::NEVER && reclaim.step_bytes > 0 && !rests {
-            (reclaim.began, reclaim.due) = (self.now.moment, self.now.moment);
-        }
-    }
-
-    /// Bytes that the process takes, as far as it is known.
-    fn resident_bytes(&self) -> u64 {
-        self.shared[usize::from(self.index)].pulse().process.resident_bytes.get()
-    }
-
-    /// Does the next step of a round.
-    #[cold]
-    pub(crate) fn tend_fragments(&mut self) {
-        let resident = self.resident_bytes();
-        let Reclaim { mover, place, due, began, step_bytes, rests_until, resident_then, .. } =
-            &mut self.reclaim;
-        let (mut work, mut empty) = ((*step_bytes).max(STEP_BYTES), 0);
-        while work > 0 && empty < EMPTY_MAX {
-            let Some(seat) = self.seats.get_mut(*place) else {
-                allocator::give_back();
-                let little = mover.moved < self.counters.tally.bytes() / MOVED_SHARE;
-                let rest = REST.max(self.now.moment.since(*began) * REST_ROUNDS);
-                *rests_until = self.now.moment + if little { rest } else { PAUSE };
-                (*place, *due, *resident_then, mover.moved) = (0, Moment::NEVER, resident, 0);
-                return;
-            };
-            empty += usize::from(seat.table.is_empty());
-            let passed = seat.table.change_uncounted(|table| mover.pass(table, &mut work));
-            *place += usize::from(passed);
-        }
-        *due = self.now.moment + STEP;
-    }
+/// Bytes that the process takes, as far as it is known.
+fn resident_bytes(context: &Context) -> u64 {
+    context.published().pulse().process.resident_bytes.get()
 }
 
 #[cfg(test)]
@@ -151,23 +132,23 @@ mod tests {
     use piccolo_schema::time::{Now, UnixMillis};
 
     use super::*;
-    use crate::shard::clients::session::Door;
-    use crate::shard::testing::leader;
-    use crate::shard::{TEND, task};
+    use crate::shard::testing::{connect, leader};
+    use crate::shard::turn::TEND;
+    use crate::shard::{Shard, task};
 
     /// The process takes so many bytes, and 50 ms pass. Returns whether a round is under way.
     fn wait(shard: &mut Shard, resident: u64) -> bool {
         shard.tell_process([1, resident, 0, 0]);
-        let Now { moment, wall } = shard.now;
+        let Now { moment, wall } = shard.around.context.now;
         shard.set_now(Now { moment: moment + TEND, wall });
         shard.turn();
-        shard.reclaim.due != Moment::NEVER
+        shard.maintenance.reclaim.due != Moment::NEVER
     }
 
     #[test]
     fn a_round_begins_where_much_is_idle_and_ends() {
         let mut shard = leader(Now { moment: Moment(1), wall: UnixMillis(1) });
-        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
+        let client = connect(&mut shard);
         for number in 0..5000_u32 {
             let words = [&b"SET"[..], &number.to_be_bytes(), &[b'v'; 1000]];
             shard.received(client, &task::command(&words));
@@ -177,7 +158,7 @@ mod tests {
         wait(&mut shard, 0);
         assert!(!wait(&mut shard, PROGRAM_BYTES + 5_000_000), "it holds as much");
         assert!(wait(&mut shard, PROGRAM_BYTES + 7_000_000), "a million bytes are idle");
-        assert!(shard.deadline() <= shard.now.moment + STEP);
+        assert!(shard.deadline() <= shard.around.context.now.moment + STEP);
         let steps = (0..10_000).take_while(|_| wait(&mut shard, PROGRAM_BYTES + 7_000_000)).count();
         assert!((20..2000).contains(&steps), "{steps} steps");
         assert!(!wait(&mut shard, PROGRAM_BYTES + 7_000_000), "the next one begins later");

@@ -2,23 +2,19 @@
 
 use std::time::Duration;
 
-use piccolo_ring::group::Step;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
-use crate::shard::Shard;
-use crate::shard::control::Action;
+use super::elections::go_on_without_the_silent;
+use crate::shard::around::Around;
+use crate::shard::slots::Slots;
 
 /// Time after which what may have been lost is said again.
-pub(crate) const REPEAT: Duration = Duration::from_millis(200);
+pub(super) const REPEAT: Duration = Duration::from_millis(200);
 
 /// Slots that one turn looks at: some tenths of a millisecond. While members come and go, all of a
 /// shard's may have something to say.
 const LOOKS_MAX: usize = Slot::COUNT as usize / 16;
-
-/// Time for which a lead is not given back to whom it came from. Whoever gives it away may be about
-/// to stop, and the news of that takes longer than the lead itself.
-const GIFT_KEPT: Duration = Duration::from_secs(2);
 
 /// The rounds of a shard.
 #[derive(Debug)]
@@ -42,61 +38,58 @@ impl Repeats {
     pub(crate) fn deadline(&self, now: Moment) -> Moment {
         if self.next.is_some() { now } else { self.ended + REPEAT }
     }
+
+    /// Whether no round is under way.
+    pub(super) fn begins(&self) -> bool {
+        self.next.is_none()
+    }
+
+    /// Does the next part of a round, and has `look` see each slot that is not settled.
+    pub(super) fn go_on(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        mut look: impl FnMut(&mut Slots, &Around, Slot),
+    ) {
+        if self.begins() {
+            (self.next, self.crowded) = (Some(0), around.peers.crowded());
+        }
+        around.peers.silence.crowded = std::mem::take(&mut self.crowded);
+        for _ in 0..LOOKS_MAX {
+            let next = self.next.and_then(|from| slots.marks.unsettled.first_from(from));
+            self.next = next.map(|slot| slot.index() + 1);
+            let Some(slot) = next else {
+                self.ended = around.context.now.moment;
+                break;
+            };
+            let place = slots.place(slot);
+            if slots.is_settled(around, place) {
+                slots.marks.unsettled.remove(slot);
+            } else {
+                go_on_without_the_silent(slots, around, place);
+                look(slots, around, slot);
+                repeat(slots, around, slot);
+            }
+        }
+        self.crowded = std::mem::take(&mut around.peers.silence.crowded);
+    }
 }
 
-impl Shard {
-    /// Says again what may have been lost, and lets go of what cannot go on.
-    pub(crate) fn tend_unsettled(&mut self) {
-        let now = self.now.moment;
-        if self.repeats.deadline(now) > now {
-            return;
+/// Says again what the replica of a slot has to say.
+fn repeat(slots: &mut Slots, around: &mut Around, slot: Slot) {
+    let place = slots.place(slot);
+    let leader = slots.routes.get(slot).leader;
+    let (wished, me) = (around.context.wish.placement.primary(slot), around.context.me);
+    slots.with_group(around, place, |group, support, out| {
+        group.resume(support, out);
+        // The ring wants the lead here again: a transfer that has not happened is off.
+        if group.is_leader() && wished == Some(me) {
+            group.call_off(out);
         }
-        if self.repeats.next.is_none() {
-            (self.repeats.next, self.repeats.crowded) = (Some(0), self.crowded());
-            self.queue.gifts.retain(|_, (_, at)| now.since(*at) < GIFT_KEPT);
-            self.queue.wishes.extend(self.queue.blocked.drain(..));
+        if leader.is_some() {
+            group.report_to(leader, support, out);
         }
-        self.elections.crowded = std::mem::take(&mut self.repeats.crowded);
-        for _ in 0..LOOKS_MAX {
-            let next = self.repeats.next.and_then(|from| self.unsettled.first_from(from));
-            self.repeats.next = next.map(|slot| slot.index() + 1);
-            let Some(slot) = next else { break };
-            self.repeat(slot);
-        }
-        self.repeats.crowded = std::mem::take(&mut self.elections.crowded);
-        if self.repeats.next.is_none() {
-            self.repeats.ended = now;
-            self.go_on_alone();
-            self.claim_vacant();
-            self.actions.extend(self.losses.due(self.index, now).into_iter().map(Action::Warn));
-        }
-    }
-
-    /// Says again what the replica of a slot has to say, unless it is settled by now.
-    fn repeat(&mut self, slot: Slot) {
-        let place = self.place(slot);
-        if self.is_settled(place) {
-            return self.unsettled.remove(slot);
-        }
-        self.go_on(place);
-        let leader = self.routes.get(slot).leader;
-        self.note_loss(place);
-        let stray = self.step_of(slot).is_some_and(|step| step != Step::Settled);
-        let (wished, me) = (self.wish.placement.primary(slot), self.me);
-        self.with_group(place, |group, support, out| {
-            group.resume(support, out);
-            // The ring wants the lead here again: a transfer that has not happened is off.
-            if group.is_leader() && wished == Some(me) {
-                group.call_off(out);
-            }
-            if leader.is_some() {
-                group.report_to(leader, support, out);
-            }
-        });
-        if stray && !self.moves.contains(&slot) {
-            self.queue.wishes.insert(slot);
-        }
-    }
+    });
 }
 
 #[cfg(test)]
@@ -106,20 +99,20 @@ mod tests {
     use super::*;
     use crate::shard::testing::leader;
 
-    /// Thousands of slots once took milliseconds, five times a second, while members came and went.
+    /// While members come and go thousands of slots would take milliseconds, five times a second.
     #[test]
     fn a_round_over_many_slots_takes_several_turns_at_once() {
         let mut shard = leader(Now::default());
         let many = Slot::COUNT / 32 * 5;
-        shard.unsettled.extend((0..many).filter_map(Slot::new));
+        shard.slots.marks.unsettled.extend((0..many).filter_map(Slot::new));
         let now = Now { moment: Moment(0) + REPEAT, ..Now::default() };
         shard.set_now(now);
         let mut left = Vec::new();
-        while shard.repeats.deadline(now.moment) <= now.moment {
-            shard.tend_unsettled();
-            left.push(shard.unsettled.len());
+        while shard.maintenance.repeats.deadline(now.moment) <= now.moment {
+            shard.maintenance.repeat(&mut shard.slots, &mut shard.around);
+            left.push(shard.slots.marks.unsettled.len());
         }
         assert_eq!(left, [LOOKS_MAX * 3 / 2, LOOKS_MAX / 2, 0]);
-        assert_eq!(shard.repeats.deadline(now.moment), now.moment + REPEAT);
+        assert_eq!(shard.maintenance.repeats.deadline(now.moment), now.moment + REPEAT);
     }
 }

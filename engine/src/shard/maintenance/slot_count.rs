@@ -4,8 +4,8 @@
 
 use piccolo_schema::ids::Slot;
 
-use crate::shard::Shard;
-use crate::shard::slots::share::Share;
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
 use crate::slot_set::SlotSet;
 
 /// Slots that one turn looks at: some tenths of a millisecond.
@@ -19,8 +19,6 @@ pub(crate) struct SlotCount {
     /// Should be held or led here, and are not.
     pub(crate) missing: SlotSet,
     unrouted: SlotSet,
-    /// Of these it may be wrong.
-    changed: SlotSet,
 }
 
 /// What is told of one slot.
@@ -33,27 +31,26 @@ struct Stand {
 }
 
 impl SlotCount {
-    /// Of which nothing has been counted.
-    pub(crate) fn new(share: Share) -> Self {
-        let mut count = Self::default();
-        count.note_all(share);
-        count
+    /// Looks at slots that have changed, and tells the counts once none is left.
+    pub(crate) fn count(&mut self, slots: &mut Slots, context: &mut Context) {
+        for _ in 0..LOOKS_MAX {
+            let Some(slot) = slots.marks.changed.pop() else { break };
+            self.set(slot, stand(slots, context, slot));
+        }
+        context.counters.slots_led = context.counters.tally.leads().len() as u64;
+        if slots.marks.changed.is_empty() {
+            let shared = context.published();
+            shared.replicas.set(self.held.len() as u64);
+            shared.slots_sole.set(self.sole.len() as u64);
+            shared.slots_missing.set(self.missing.len() as u64);
+            shared.slots_unrouted.set(self.unrouted.len() as u64);
+        }
     }
 
-    /// Where slots should be has changed.
-    pub(crate) fn note_all(&mut self, share: Share) {
-        self.changed.extend((0..share.len()).map(|place| share.slot_at(place)));
-    }
-
-    /// The replica of a slot here has changed, or who leads it.
-    #[inline]
-    pub(crate) fn note(&mut self, slot: Slot) {
-        self.changed.insert(slot);
-    }
-
-    /// Whether some are still to be looked at.
-    pub(crate) fn goes_on(&self) -> bool {
-        !self.changed.is_empty()
+    /// Whether what is told of a slot of this shard is so, or is to be looked at: whatever changes
+    /// it must say so.
+    pub(crate) fn is_right(&self, slots: &Slots, context: &Context, slot: Slot) -> bool {
+        slots.marks.changed.contains(slot) || stand(slots, context, slot) == self.get(slot)
     }
 
     fn get(&self, slot: Slot) -> Stand {
@@ -73,41 +70,13 @@ impl SlotCount {
     }
 }
 
-impl Shard {
-    /// Looks at slots that have changed, and tells the counts once none is left.
-    pub(crate) fn count_slots(&mut self) {
-        if !self.slot_count.goes_on() {
-            return;
-        }
-        self.census.outdate();
-        for _ in 0..LOOKS_MAX {
-            let Some(slot) = self.slot_count.changed.pop() else { break };
-            self.slot_count.set(slot, self.stand(slot));
-        }
-        self.counters.slots_led = self.counters.tally.leads().len() as u64;
-        if !self.slot_count.goes_on() {
-            let shared = &self.shared[usize::from(self.index)];
-            shared.replicas.set(self.slot_count.held.len() as u64);
-            shared.slots_sole.set(self.slot_count.sole.len() as u64);
-            shared.slots_missing.set(self.slot_count.missing.len() as u64);
-            shared.slots_unrouted.set(self.slot_count.unrouted.len() as u64);
-        }
-    }
-
-    fn stand(&self, slot: Slot) -> Stand {
-        let place = self.place(slot);
-        let group = self.seats[place].group.as_ref();
-        Stand {
-            held: group.is_some(),
-            sole: group.is_some_and(|group| group.is_alone()),
-            missing: self.misses(place),
-            unrouted: !self.routes.get(slot).leader.is_some(),
-        }
-    }
-
-    /// Whether what is told of a slot of this shard is so, or is to be looked at: whatever changes
-    /// it must say so.
-    pub fn probe_count(&self, slot: Slot) -> bool {
-        self.slot_count.changed.contains(slot) || self.stand(slot) == self.slot_count.get(slot)
+fn stand(slots: &Slots, context: &Context, slot: Slot) -> Stand {
+    let place = slots.place(slot);
+    let group = slots.seats[place].group.as_ref();
+    Stand {
+        held: group.is_some(),
+        sole: group.is_some_and(|group| group.is_alone()),
+        missing: slots.misses(context, place),
+        unrouted: !slots.routes.get(slot).leader.is_some(),
     }
 }

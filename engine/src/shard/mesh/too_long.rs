@@ -4,13 +4,13 @@
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::RequestKind;
 
+use super::error::ClusterError;
 use crate::resp::{Reply, value};
 
 /// What is replied in place of `reply`, which has more than [`BODY_BYTES_MAX`] bytes. Of a unit,
 /// whose commands have been executed, each reply that does not fit is replaced by itself.
 pub(crate) fn shortened(kind: RequestKind, reply: &[u8], resp3: bool) -> Vec<u8> {
-    let mut error = Vec::new();
-    Reply::new(&mut error, false).error(&text(reply.len()));
+    let error = ClusterError::ReplyTooLong(reply.len()).reply();
     let items = match kind {
         RequestKind::Unit => value::array_items(reply),
         RequestKind::Command | RequestKind::Sweep => None,
@@ -31,28 +31,12 @@ pub(crate) fn shortened(kind: RequestKind, reply: &[u8], resp3: bool) -> Vec<u8>
     if bytes.len() > BODY_BYTES_MAX { error } else { bytes }
 }
 
-fn text(bytes: usize) -> String {
-    format!(
-        "ERR the reply of {bytes} bytes is longer than the {BODY_BYTES_MAX} that travel between \
-         nodes; what was to be written is written. Ask the node that leads the key, or for fewer \
-         keys."
-    )
-}
-
-/// The error of a request that is longer than what travels.
-pub(crate) fn request(bytes: usize) -> String {
-    format!(
-        "ERR a request of {bytes} bytes is longer than the {BODY_BYTES_MAX} that travel between \
-         nodes. Nothing was changed; send less at once, or to the node that leads the key."
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn error_of(reply: &[u8]) -> String {
-        format!("-{}\r\n", text(reply.len()))
+        format!("-{}\r\n", ClusterError::ReplyTooLong(reply.len()))
     }
 
     /// A unit's commands have each their reply, and the client must learn that they were executed.

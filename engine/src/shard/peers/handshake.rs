@@ -5,16 +5,16 @@
 //! neither hidden nor sealed.
 
 use piccolo_gossip::Keys;
-use piccolo_schema::features;
+use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::PROTOCOL;
-use piccolo_schema::link::{self, Challenge, Hello, Welcome};
+use piccolo_schema::link::{Challenge, Hello, Item, Welcome};
+use piccolo_schema::{features, link};
 
-use super::link::Outlink;
-use crate::shard::Shard;
-use crate::shard::mesh::Source;
-use crate::shard::stream::{Role, StreamKey};
-use piccolo_ring::group::Lane;
+use super::link::{Direction, Inlink, Link, Outlink};
+use super::strangers::quoted;
+use crate::shard::context::Context;
+use crate::shard::mesh::work::Source;
 
 /// What MACs are made for, so that none passes for another.
 const NONCE: u8 = b'n';
@@ -24,10 +24,10 @@ const PROOF: u8 = b'p';
 /// With what a shard opens links.
 #[derive(Debug)]
 pub(crate) struct Handshake {
-    /// Of the cluster, if it has one.
-    keys: Option<Keys>,
+    /// Of the cluster, if it has one. Links that are open stay so when they change.
+    pub(crate) keys: Option<Keys>,
     /// Oldest and newest version of the protocol spoken here.
-    protocol: (u16, u16),
+    pub(crate) protocol: (u16, u16),
     /// Nonces drawn so far.
     drawn: u64,
 }
@@ -39,6 +39,122 @@ impl Default for Handshake {
 }
 
 impl Handshake {
+    /// The first word on a link that this shard opens.
+    pub(super) fn hello(&mut self, context: &Context, to: NodeId, lane: Lane) -> Hello {
+        Hello {
+            cluster: context.cluster,
+            from: context.me,
+            to,
+            shard: context.index,
+            bulk: lane == Lane::Bulk,
+            protocol: self.protocol,
+            features: features::SPOKEN,
+            nonce: self.nonce(context.me, context.index),
+        }
+    }
+
+    /// Takes in a word of the handshake and answers it, or says why the link is to be closed.
+    pub(super) fn hear(
+        &mut self,
+        context: &Context,
+        link: &mut Link,
+        item: &Item<'_>,
+    ) -> Result<(), String> {
+        let out = &mut link.outbox.bytes;
+        match (&mut link.direction, item) {
+            (Direction::In(link), Item::Hello(hello))
+                if link.source.is_none() && link.challenged.is_none() =>
+            {
+                self.greet(context, link, hello, out)
+            }
+            (Direction::In(link), Item::Proof(mac)) if link.source.is_none() => {
+                let hello = self.proved(link, *mac)?;
+                self.welcome(link, &hello, out)
+            }
+            (Direction::Out(link), Item::Challenge(challenge)) if !link.proved && !link.welcome => {
+                self.prove(link, challenge, out)
+            }
+            (Direction::Out(link), Item::Welcome(welcome)) if !link.welcome => {
+                self.welcomed(link, welcome)
+            }
+            (Direction::Out(_), Item::Refuse(why)) => Err(format!("refused: {}", quoted(why))),
+            _ => Err("something said out of turn".into()),
+        }
+    }
+
+    /// Takes in the first word on a link of a peer.
+    fn greet(
+        &mut self,
+        context: &Context,
+        link: &mut Inlink,
+        hello: &Hello,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        if hello.cluster != context.cluster {
+            return Err(format!("this is {}, not {}", context.cluster, hello.cluster));
+        }
+        if hello.to != context.me {
+            return Err(format!("this is node {}, not {}", context.me, hello.to));
+        }
+        self.version(hello.protocol)?;
+        if context.members.gone.contains(&hello.from) {
+            return Err(format!("node {} is known to be gone", hello.from));
+        }
+        let nonce = self.nonce(context.me, context.index);
+        let Some(keys) = &self.keys else { return self.welcome(link, hello, out) };
+        let mac = u128::from_le_bytes(keys.mac(CHALLENGE, &transcript(hello, nonce)));
+        link::write_challenge(&Challenge { nonce, mac }, out);
+        link.challenged = Some(Box::new((*hello, nonce)));
+        Ok(())
+    }
+
+    /// Proves on a link that this shard opens that it has the key, once the peer has.
+    fn prove(
+        &self,
+        link: &mut Outlink,
+        challenge: &Challenge,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let Some(keys) = &self.keys else {
+            return Err("the peer asks for the cluster's key: give this node --cluster-key".into());
+        };
+        let text = transcript(&link.hello, challenge.nonce);
+        if !keys.verify(CHALLENGE, &text, &challenge.mac.to_le_bytes()) {
+            return Err("the peer has another key: its --cluster-key differs".into());
+        }
+        link.proved = true;
+        link::write_proof(u128::from_le_bytes(keys.mac(PROOF, &text)), out);
+        Ok(())
+    }
+
+    /// Takes in what a peer proves, and returns its hello.
+    fn proved(&self, link: &mut Inlink, mac: u128) -> Result<Hello, String> {
+        let (hello, nonce) = *link.challenged.take().ok_or("a proof that nobody asked for")?;
+        let text = transcript(&hello, nonce);
+        if self.keys.as_ref().is_none_or(|keys| !keys.verify(PROOF, &text, &mac.to_le_bytes())) {
+            return Err(format!("node {} has another key: its --cluster-key differs", hello.from));
+        }
+        Ok(hello)
+    }
+
+    /// Opens a link of a peer.
+    fn welcome(&self, link: &mut Inlink, hello: &Hello, out: &mut Vec<u8>) -> Result<(), String> {
+        let protocol = self.version(hello.protocol)?;
+        link::write_welcome(&Welcome { from: hello.to, protocol, features: features::SPOKEN }, out);
+        link.source = Some(Source { node: hello.from, shard: hello.shard });
+        Ok(())
+    }
+
+    /// Takes in that a peer has opened the link that this shard asked for.
+    fn welcomed(&self, link: &mut Outlink, welcome: &Welcome) -> Result<(), String> {
+        self.version((welcome.protocol, welcome.protocol))?;
+        if self.keys.is_some() && !link.proved {
+            return Err("the peer does not ask for the cluster's key: give it --cluster-key".into());
+        }
+        link.welcome = true;
+        Ok(())
+    }
+
     /// A number that nobody without the key can foretell, and that no life of a node draws twice:
     /// its id is in it. Zero without a key.
     fn nonce(&mut self, me: NodeId, shard: u16) -> u128 {
@@ -76,123 +192,6 @@ fn transcript(hello: &Hello, challenge_nonce: u128) -> Vec<u8> {
     }
     text.extend(hello.features.to_le_bytes());
     text
-}
-
-impl Shard {
-    /// Opens links, and lets them be opened, with these keys from now on. Links that are open stay
-    /// so.
-    pub(crate) fn set_keys(&mut self, keys: Keys) {
-        self.handshake.keys = Some(keys);
-    }
-
-    /// Speaks these versions of the protocol, the oldest and the newest, instead of those that
-    /// this build speaks: for tests of those to come.
-    pub fn set_protocol(&mut self, protocol: (u16, u16)) {
-        self.handshake.protocol = protocol;
-    }
-
-    /// The first word on a link that this shard opens.
-    pub(crate) fn link_hello(&mut self, to: NodeId, lane: Lane) -> Hello {
-        Hello {
-            cluster: self.cluster,
-            from: self.me,
-            to,
-            shard: self.index,
-            bulk: lane == Lane::Bulk,
-            protocol: self.handshake.protocol,
-            features: features::SPOKEN,
-            nonce: self.handshake.nonce(self.me, self.index),
-        }
-    }
-
-    /// Takes in the first word on a link of a peer.
-    pub(crate) fn greet(&mut self, key: StreamKey, hello: &Hello) -> Result<(), String> {
-        if hello.cluster != self.cluster {
-            return Err(format!("this is {}, not {}", self.cluster, hello.cluster));
-        }
-        if hello.to != self.me {
-            return Err(format!("this is node {}, not {}", self.me, hello.to));
-        }
-        self.handshake.version(hello.protocol)?;
-        if self.members.gone.contains(&hello.from) {
-            return Err(format!("node {} is known to be gone", hello.from));
-        }
-        let nonce = self.handshake.nonce(self.me, self.index);
-        let Some(keys) = &self.handshake.keys else { return self.welcome(key, hello) };
-        let mac = u128::from_le_bytes(keys.mac(CHALLENGE, &transcript(hello, nonce)));
-        let Some(stream) = self.streams.get_mut(key) else { return Ok(()) };
-        link::write_challenge(&Challenge { nonce, mac }, &mut stream.outbox.bytes);
-        if let Role::Inlink(inlink) = &mut stream.role {
-            inlink.challenged = Some(Box::new((*hello, nonce)));
-        }
-        self.streams.mark_dirty(key);
-        Ok(())
-    }
-
-    /// Proves on a link that this shard opens that it has the key, once the peer has.
-    pub(crate) fn challenged(
-        &mut self,
-        key: StreamKey,
-        challenge: &Challenge,
-    ) -> Result<(), String> {
-        let Some(keys) = &self.handshake.keys else {
-            return Err("the peer asks for the cluster's key: give this node --cluster-key".into());
-        };
-        let Some(stream) = self.streams.get_mut(key) else { return Ok(()) };
-        let Role::Outlink(Outlink { hello, proved, .. }) = &mut stream.role else { return Ok(()) };
-        let text = transcript(hello, challenge.nonce);
-        if !keys.verify(CHALLENGE, &text, &challenge.mac.to_le_bytes()) {
-            return Err("the peer has another key: its --cluster-key differs".into());
-        }
-        *proved = true;
-        let mac = u128::from_le_bytes(keys.mac(PROOF, &text));
-        link::write_proof(mac, &mut stream.outbox.bytes);
-        self.streams.mark_dirty(key);
-        Ok(())
-    }
-
-    /// Takes in what a peer proves.
-    pub(crate) fn proved(&mut self, key: StreamKey, mac: u128) -> Result<(), String> {
-        let role = self.streams.get_mut(key).map(|stream| &mut stream.role);
-        let Some(Role::Inlink(inlink)) = role else { return Ok(()) };
-        let Some(challenged) = inlink.challenged.take() else {
-            return Err("a proof that nobody asked for".into());
-        };
-        let (hello, nonce) = *challenged;
-        let text = transcript(&hello, nonce);
-        let keys = self.handshake.keys.as_ref();
-        if keys.is_none_or(|keys| !keys.verify(PROOF, &text, &mac.to_le_bytes())) {
-            return Err(format!("node {} has another key: its --cluster-key differs", hello.from));
-        }
-        self.welcome(key, &hello)
-    }
-
-    /// Opens a link of a peer.
-    fn welcome(&mut self, key: StreamKey, hello: &Hello) -> Result<(), String> {
-        let protocol = self.handshake.version(hello.protocol)?;
-        let Some(stream) = self.streams.get_mut(key) else { return Ok(()) };
-        let welcome = Welcome { from: self.me, protocol, features: features::SPOKEN };
-        link::write_welcome(&welcome, &mut stream.outbox.bytes);
-        if let Role::Inlink(inlink) = &mut stream.role {
-            inlink.source = Some(Source { node: hello.from, shard: hello.shard });
-        }
-        self.streams.mark_dirty(key);
-        Ok(())
-    }
-
-    /// Takes in that a peer has opened the link that this shard asked for.
-    pub(crate) fn welcomed(&mut self, key: StreamKey, welcome: &Welcome) -> Result<(), String> {
-        self.handshake.version((welcome.protocol, welcome.protocol))?;
-        let Some(stream) = self.streams.get_mut(key) else { return Ok(()) };
-        let Role::Outlink(link) = &mut stream.role else { return Ok(()) };
-        if self.handshake.keys.is_some() && !link.proved {
-            return Err("the peer does not ask for the cluster's key: give it --cluster-key".into());
-        }
-        link.welcome = true;
-        let (node, lane) = (link.node, link.lane);
-        self.link_opened(node, lane);
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,10 @@
 
 use std::collections::VecDeque;
 
-use super::inlink::Inlink;
-use super::link::Outlink;
+use super::link::{Link, Speaker};
 use crate::seldom::Seldom;
-use crate::shard::Shard;
-use crate::shard::control::Action;
-use crate::shard::stream::{Role, StreamKey};
+use crate::shard::context::Context;
+use crate::shard::stream::{StreamKey, Streams};
 
 /// Links opened by strangers at once at most, for each shard; one more pushes out the oldest. Nodes
 /// that all start together open two for each of their shards, and say who they are at once.
@@ -27,78 +25,38 @@ pub(crate) struct Strangers {
     told: Seldom,
 }
 
-impl Shard {
-    /// Takes in a link that a peer opened. Its hello follows.
-    pub fn accept_link(&mut self) -> StreamKey {
-        if self.strangers.links.len() >= STRANGERS_MAX {
-            self.drop_named();
+impl Strangers {
+    /// Notes a link that somebody has opened. Returns the one that has to go for it.
+    pub(super) fn admit(&mut self, key: StreamKey, links: &Streams<Link>) -> Option<StreamKey> {
+        if self.links.len() >= STRANGERS_MAX {
+            self.drop_named(links);
         }
-        if self.strangers.links.len() >= STRANGERS_MAX
-            && let Some(oldest) = self.strangers.links.pop_front()
-        {
-            self.counters.link_faults += 1;
-            self.hang_up(oldest);
-        }
-        let key = self.streams.open(Role::Inlink(Inlink::new(self.now.moment)));
-        self.strangers.links.push_back(key);
-        key
+        self.links.push_back(key);
+        if self.links.len() > STRANGERS_MAX { self.links.pop_front() } else { None }
     }
 
     /// Links opened by those who have not said who they are.
-    pub(crate) fn strangers(&mut self) -> Vec<StreamKey> {
-        self.drop_named();
-        self.strangers.links.iter().copied().collect()
+    pub(super) fn all(&mut self, links: &Streams<Link>) -> impl Iterator<Item = StreamKey> {
+        self.drop_named(links);
+        self.links.iter().copied()
     }
 
-    fn drop_named(&mut self) {
-        let mut links = std::mem::take(&mut self.strangers.links);
-        links.retain(|key| self.is_stranger(*key));
-        self.strangers.links = links;
+    fn drop_named(&mut self, links: &Streams<Link>) {
+        self.links.retain(|key| links.get(*key).map(Link::speaker) == Some(Speaker::Stranger));
     }
 
-    /// Whether the other side of a link has not shown yet who it is.
-    pub(crate) fn is_stranger(&self, key: StreamKey) -> bool {
-        let role = self.streams.get(key).map(|stream| &stream.role);
-        matches!(
-            role,
-            Some(
-                Role::Inlink(Inlink { source: None, .. })
-                    | Role::Outlink(Outlink { welcome: false, .. })
-            )
-        )
-    }
-
-    /// The member at the other side of a link.
-    fn peer_name(&self, key: StreamKey) -> Option<&str> {
-        let node = match &self.streams.get(key)?.role {
-            Role::Outlink(link) => link.node,
-            Role::Inlink(link) => link.source?.node,
-            Role::Client(_) => return None,
-        };
-        self.members.nodes.iter().find(|member| member.id == node).map(|member| &*member.name)
-    }
-
-    /// Says why a link is closed; of a stranger's now and then only, and not before this node is in
-    /// a cluster: then it is the peers of its last life who have not heard yet. Those are not told
-    /// why, or they would raise the alarm instead.
-    pub(crate) fn warn_of_link(&mut self, key: StreamKey, why: &str) {
-        if !self.cluster.is_some() {
-            return;
-        }
-        if !self.is_stranger(key) {
-            let peer = self.peer_name(key).unwrap_or("a node");
-            let text = format!("the link with {peer} is closed: {why}");
-            self.actions.push_back(Action::Warn(text));
-        } else if self.strangers.told.may(self.now.moment) {
-            self.actions.push_back(Action::Warn(format!(
+    /// Says why the link of one is closed, now and then.
+    pub(super) fn warn(&mut self, context: &mut Context, why: &str) {
+        if self.told.may(context.now.moment) {
+            context.warn(format!(
                 "a link is closed before its other side said who it is: {why} (the next minute's \
                  are counted only: piccolo_link_faults_total)"
-            )));
+            ));
         }
     }
 }
 
 /// What another said, fit for the log.
-pub(crate) fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     text.chars().take(QUOTED_CHARS_MAX).flat_map(char::escape_debug).collect()
 }

@@ -1,154 +1,160 @@
 //! What replicas ask for, carried out: messages, entries, replies that waited.
 
+use std::time::Duration;
+
 use piccolo_ring::group::{Effect, Group, Support};
 use piccolo_schema::ids::Version;
 use piccolo_schema::link::Outcome;
 use piccolo_schema::slot_message::Body;
 
-use crate::shard::Shard;
-use crate::store::SlotTable;
+use super::Slots;
+use super::marks::Event;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::mesh::answers::Answer;
 use crate::store::apply::apply;
-use crate::store::record::{self};
+use crate::store::{SlotTable, record};
 
-impl Shard {
+/// Time between two snapshots of a slot that cannot be read.
+const UNREADABLE_REST: Duration = Duration::from_secs(5);
+
+impl Slots {
     /// Lets the replica at `place` do something, then runs the effects that it asks for, in order.
     pub(crate) fn with_group(
         &mut self,
+        around: &mut Around,
         place: usize,
         act: impl FnOnce(&mut Group, &dyn Support, &mut Vec<Effect>),
     ) {
         // Kept for its memory; whoever comes here from an effect has one of its own.
-        let mut effects = std::mem::take(&mut self.kept.effects);
+        let mut effects = std::mem::take(&mut self.scratch.effects);
         let mut held = Version::ZERO;
         if let Some(group) = &mut self.seats[place].group {
             let before = standing(group);
             held = group.last();
-            act(group, &self.members.bonds.at(self.now.moment), &mut effects);
+            act(group, &around.context.members.bonds.at(around.context.now.moment), &mut effects);
             if before != standing(group) {
-                self.slot_count.note(self.share.slot_at(place));
+                self.marks.changed.insert(self.share.slot_at(place));
             }
         }
         let mut unreadable = None;
         for effect in effects.drain(..) {
             let piece = matches!(effect, Effect::AddAside(_));
-            if self.carry_out(place, effect).is_err() {
+            if self.carry_out(around, place, effect).is_err() {
                 // What comes behind would acknowledge it.
                 unreadable = Some(piece);
                 break;
             }
         }
-        self.kept.effects = effects;
-        self.look_at(place);
+        self.scratch.effects = effects;
+        self.look_at(around, place);
         if let Some(piece) = unreadable {
-            self.get_again(place, piece, held);
+            self.get_again(around, place, piece, held);
         }
     }
 
     /// Does what a replica asks for by itself: none of it is to be read.
-    pub(crate) fn run_effect(&mut self, place: usize, effect: Effect) {
-        if self.carry_out(place, effect).is_err() {
+    pub(super) fn run_effect(&mut self, around: &mut Around, place: usize, effect: Effect) {
+        if self.carry_out(around, place, effect).is_err() {
             debug_assert!(false, "records that no replica was sent");
         }
     }
 
     /// Has the slot at `place` sent again, since a change to it, or a `piece` of it, cannot be
     /// read. It `held` everything up to that version.
-    fn get_again(&mut self, place: usize, piece: bool, held: Version) {
-        self.counters.link_faults += 1;
-        self.losses.unreadable(self.slot_at(place), piece, self.now.moment);
-        self.with_group(place, |group, _, out| {
+    fn get_again(&mut self, around: &mut Around, place: usize, piece: bool, held: Version) {
+        around.context.counters.link_faults += 1;
+        let slot = self.slot_at(place);
+        self.marks.events.push((slot, Event::Unreadable));
+        if piece {
+            // The next snapshot may be the same.
+            self.resting.insert(slot, around.context.now.moment + UNREADABLE_REST);
+        }
+        self.with_group(around, place, |group, _, out| {
             if piece { group.refuse_snapshot(out) } else { group.give_up(held, out) }
         });
     }
 
-    fn carry_out(&mut self, place: usize, effect: Effect) -> Result<(), record::NotARecord> {
+    fn carry_out(
+        &mut self,
+        around: &mut Around,
+        place: usize,
+        effect: Effect,
+    ) -> Result<(), record::NotARecord> {
         let slot = self.slot_at(place);
         match effect {
             Effect::Send { to, lane, message } => {
-                // Without an open link the message is lost: a new link asks anew. Who is silent is
-                // asked again and again: nothing may pile up on the way to it.
                 if matches!(message.body, Body::Vote { .. }) {
-                    self.give_way(place);
+                    self.marks.events.push((slot, Event::Voted));
                 }
-                let spared = self.elections.spares(to);
-                if let Some(end) = self.open_link(to, lane).filter(|_| !spared) {
-                    end.batch.push_slot(message);
-                }
+                around.peers.send(to, lane, message);
             }
-            Effect::Apply(_, records) => {
-                let table = &mut self.seats[place].table;
-                table.change(&mut self.counters.tally, slot, |table| {
-                    apply(table, self.hasher, &records, &mut self.reclaim.graves)
-                })?;
+            Effect::Apply(version, records) => {
+                self.apply(&mut around.context, place, version, &records)?;
             }
             Effect::BeginAside => {
                 let aside = std::mem::take(&mut self.seats[place].moving().aside);
-                self.reclaim.graves.push(aside);
+                self.graves.push(aside);
             }
             Effect::AddAside(records) => {
                 let aside = &mut self.seats[place].moving().aside;
-                apply(aside, self.hasher, &records, &mut self.reclaim.graves)?;
+                apply(aside, around.context.hasher, &records, &mut self.graves)?;
             }
             Effect::DropAside => self.bury_aside(place),
             Effect::InstallAside => {
                 let aside = std::mem::take(&mut self.seats[place].moving().aside);
-                self.replace_table(place, aside);
+                let version = self.group(slot).map_or(Version::ZERO, Group::last);
+                self.replace_table(&mut around.context, place, version, aside);
                 self.seats[place].calm();
             }
             Effect::Leads => {
-                self.unsettled.insert(slot);
-                if let Some(route) = self.learn_own_route(place) {
-                    self.tell_route(route);
+                self.marks.unsettled.insert(slot);
+                if let Some(route) = self.learn_own_route(around, place) {
+                    around.peers.tell_route(route);
                 }
             }
             Effect::Serves => {
                 self.busy.insert(slot);
-                self.queue.wishes.insert(slot);
+                self.marks.wishes.insert(slot);
             }
             Effect::Follows => {
-                self.learn_own_route(place);
+                self.learn_own_route(around, place);
                 self.busy.insert(slot);
             }
-            Effect::Committed => self.let_go(place),
+            Effect::Committed => self.acknowledge(around, place),
             Effect::Deposed => {
-                while let Some(reply_to) = self.gates.give_up(&mut self.seats[place].gated) {
-                    self.settle_outcome(reply_to, &Outcome::Unknown);
+                while let Some(asker) = self.gates.give_up(&mut self.seats[place].gated) {
+                    around.answer(asker, Answer::Outcome(Outcome::Unknown));
                 }
                 self.busy.insert(slot);
             }
             Effect::Void => {
-                self.replace_table(place, SlotTable::new());
+                self.replace_table(&mut around.context, place, Version::ZERO, SlotTable::new());
                 self.bury_aside(place);
             }
-            Effect::Drop => self.drop_replica(place),
+            Effect::Drop => self.drop_replica(&mut around.context, place),
         }
         Ok(())
     }
 
-    fn drop_replica(&mut self, place: usize) {
+    fn drop_replica(&mut self, context: &mut Context, place: usize) {
         let slot = self.slot_at(place);
         self.bury_aside(place);
-        self.replace_table(place, SlotTable::new());
+        self.replace_table(context, place, Version::ZERO, SlotTable::new());
         if let Some(group) = self.seats[place].group.take() {
             self.dropped.insert(slot, (group.era(), group.term()));
         }
         self.busy.insert(slot);
-        self.slot_count.note(slot);
+        self.marks.changed.insert(slot);
     }
 
-    fn let_go(&mut self, place: usize) {
+    /// Lets the replies go that have waited for what is committed.
+    fn acknowledge(&mut self, around: &mut Around, place: usize) {
         let group = self.seats[place].group.as_ref();
         let Some(committed) = group.map(|group| group.committed()) else { return };
-        while let Some((reply_to, reply)) = self.gates.open(&mut self.seats[place].gated, committed)
-        {
-            self.settle_reply(reply_to, &reply);
+        while let Some((asker, reply)) = self.gates.open(&mut self.seats[place].gated, committed) {
+            around.reply(asker, &reply);
         }
-    }
-
-    fn replace_table(&mut self, place: usize, with: SlotTable) {
-        let slot = self.slot_at(place);
-        let old = self.seats[place].table.replace(&mut self.counters.tally, slot, with);
-        self.reclaim.graves.push(old);
     }
 
     /// A snapshot that will never be whole is given back.
@@ -156,7 +162,7 @@ impl Shard {
         self.busy.insert(self.slot_at(place));
         if let Some(moving) = &mut self.seats[place].moving {
             let aside = std::mem::take(&mut moving.aside);
-            self.reclaim.graves.push(aside);
+            self.graves.push(aside);
         }
     }
 }
@@ -171,12 +177,12 @@ fn standing(group: &Group) -> (bool, bool, bool, bool, Version) {
 #[cfg(test)]
 mod tests {
     use piccolo_ring::group::ANY_RING;
-    use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+    use piccolo_schema::ids::{Era, NodeId, Slot, Term};
     use piccolo_schema::slot_message::{Change, ChangeKind, Changes as Sent, Config, SlotMessage};
     use piccolo_schema::time::Now;
 
     use super::*;
-    use crate::shard::maintenance::losses::UNREADABLE_REST;
+    use crate::shard::Shard;
     use crate::shard::testing::alone;
     use crate::store::Entry;
     use crate::store::record::Record;
@@ -186,9 +192,9 @@ mod tests {
 
     fn say(shard: &mut Shard, body: Body) -> (Version, u64) {
         let (slot, era, term) = (Slot::default(), Era::FIRST, HELD.term);
-        shard.receive_slot(LEADER, SlotMessage { slot, era, term, body });
-        let place = shard.place(slot);
-        let seat = &shard.seats[place];
+        shard.slots.hear(&mut shard.around, LEADER, SlotMessage { slot, era, term, body });
+        let place = shard.slots.place(slot);
+        let seat = &shard.slots.seats[place];
         (seat.group.as_ref().unwrap().last(), seat.table.len() as u64)
     }
 
@@ -219,7 +225,7 @@ mod tests {
         let append = Body::Append { prev: HELD, committed: HELD, changes };
         assert_eq!(say(&mut shard, append), nothing);
         assert_eq!(send(&mut shard, 4, whole), (HELD, 1), "at once after a change");
-        assert_eq!(shard.counters.link_faults, 2);
+        assert_eq!(shard.around.context.counters.link_faults, 2);
     }
 
     /// Whoever asks here would be sent on to the old one.
@@ -229,8 +235,12 @@ mod tests {
         assert_eq!(send(&mut shard, 1, b"?".to_vec()), (Version::ZERO, 0));
         let (slot, next) = (Slot::default(), Term(HELD.term.0 + 1));
         let body = Body::Open { snapshot: 2, ring: ANY_RING };
-        shard.receive_slot(NodeId(3), SlotMessage { slot, era: Era::FIRST, term: next, body });
-        let group = shard.seats[shard.place(slot)].group.as_ref().unwrap();
+        shard.slots.hear(
+            &mut shard.around,
+            NodeId(3),
+            SlotMessage { slot, era: Era::FIRST, term: next, body },
+        );
+        let group = shard.slots.seats[shard.slots.place(slot)].group.as_ref().unwrap();
         assert_eq!((group.leader(), group.term()), (NodeId(3), next));
     }
 }

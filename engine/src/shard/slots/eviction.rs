@@ -8,20 +8,15 @@
 
 use std::time::Duration;
 
+use piccolo_ring::group::Group;
 use piccolo_schema::features::MAKES_ROOM;
 use piccolo_schema::time::Moment;
 
-use crate::command::run::{NEVER_FITS, OUT_OF_MEMORY};
-use crate::measures::counters::Shared;
-use crate::shard::Shard;
-use crate::shard::control::Members;
+use super::seat::Seat;
+use crate::shard::context::Context;
+use crate::shard::context::members::Members;
+use crate::shard::context::settings::Setting;
 use crate::store::{Hand, Policy, Victims};
-
-/// Entries that one step looks at: about a millisecond, if all are evicted.
-const LOOKS_MAX: usize = 2048;
-
-/// The same before one command that finds the shard full.
-const COMMAND_LOOKS_MAX: usize = 256;
 
 /// Seats without entries to evict that take as long as a look at one.
 const SEATS_PER_LOOK: usize = 8;
@@ -45,12 +40,6 @@ const REST: Duration = Duration::from_millis(250);
 /// What a shard evicts, and where it is at it.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
-    pub(crate) policy: Policy,
-    /// Bytes that any shard of the cluster may hold: each may have to take a copy.
-    room: usize,
-    /// Bytes of a value at most. Where entries are evicted it has to fit: all others would make
-    /// room for it in vain.
-    pub(crate) value_bytes_max: usize,
     hand: Hand,
     /// The seat that the hand is at.
     place: usize,
@@ -59,9 +48,9 @@ pub(crate) struct Eviction {
     seen: Seen,
     /// Nothing is left that may be evicted, as far as is known: what needs memory is refused.
     pub(crate) is_barren: bool,
-    victims: Victims,
+    pub(super) victims: Victims,
     /// Nothing was found: when it is looked again.
-    again: Option<Moment>,
+    pub(super) again: Option<Moment>,
     /// The least that was held since the limit was set, if that is above it: until it is reached,
     /// nothing is refused for it.
     crest: Option<usize>,
@@ -83,15 +72,119 @@ struct Seen {
 }
 
 impl Eviction {
-    /// That of a shard which tells others by `shared`.
-    pub(crate) fn new(policy: Policy, shared: &Shared) -> Self {
-        shared.evicts.set(u64::from(policy.evicts()));
-        Self { policy, ..Self::default() }
+    /// Forgets what was found out under another limit or policy.
+    pub(crate) fn follow(&mut self, setting: &Setting) {
+        match setting {
+            Setting::MemoryMax(_) => self.crest = None,
+            Setting::Policy(_) => *self = Self::default(),
+            Setting::Password(_)
+            | Setting::SlowlogSlowerThan(_)
+            | Setting::SlowlogEntriesMax(_) => {}
+        }
     }
 
-    /// Another limit holds.
-    pub(crate) fn forget_crest(&mut self) {
-        self.crest = None;
+    /// Whether more is held than the limit allows for by far, and that is not for a limit that was
+    /// lowered.
+    pub(super) fn is_far_above(&mut self, context: &Context) -> bool {
+        let bytes = context.counters.tally.bytes();
+        let crest = self.crest.map_or(bytes, |crest| crest.min(bytes));
+        let crest = crest.max(context.memory.shard_bytes_max);
+        self.crest = Some(crest);
+        bytes - crest > context.memory.shard_bytes_max / MARGIN
+    }
+
+    /// Bytes that slots led here have too many.
+    pub(super) fn surplus(&mut self, context: &Context) -> usize {
+        let mark = mark(context);
+        let tally = &context.counters.tally;
+        let (bytes, grown) = (tally.bytes(), tally.grown());
+        if bytes <= mark && context.members.full.is_empty() {
+            self.brim = None;
+            self.look_afresh();
+            return 0;
+        }
+        self.brim.get_or_insert(grown);
+        let (led, all) = (tally.led() as u128, (tally.led() + tally.copied()) as u128);
+        // Nodes that make no room would take all of it that is made here.
+        let shared = context.members.features & MAKES_ROOM != 0;
+        let due = led == all || shared && context.now.moment >= self.share_due;
+        if bytes > context.memory.shard_bytes_max && due {
+            let part = (bytes - mark) as u128 * led / all.max(1);
+            self.lower_brim(grown, part as usize);
+            self.share_due = context.now.moment + SHARED_OUT;
+        }
+        self.brim.map_or(0, |brim| above(grown, brim))
+    }
+
+    /// Takes in how full others are: slots led here with copies there give up their part.
+    pub(crate) fn relieve_others(&mut self, context: &Context, seats: &[Seat], before: &Members) {
+        if before.full == context.members.full || !context.memory.policy.evicts() {
+            return;
+        }
+        let mut bytes = 0;
+        for seat in seats {
+            let Some(group) = seat.group.as_ref().filter(|group| group.serves()) else { continue };
+            let voters = group.config().voters.iter();
+            let percent = voters.filter_map(|id| context.members.full.get(id)).max();
+            let percent = percent.map_or(RELIEVED_PERCENT, |percent| u64::from(*percent));
+            let over = u128::from(percent.saturating_sub(RELIEVED_PERCENT));
+            bytes += seat.table.bytes() as u128 * over / u128::from(percent);
+        }
+        if bytes > 0 {
+            self.lower_brim(context.counters.tally.grown(), bytes as usize);
+        }
+    }
+
+    /// Finds entries of about so many bytes, and looks at so many at most.
+    pub(super) fn find_victims(
+        &mut self,
+        context: &Context,
+        seats: &mut [Seat],
+        bytes: usize,
+        mut looks: usize,
+        victims: &mut Victims,
+    ) {
+        let mut skipped = 0_usize;
+        while looks > 0 && victims.bytes < bytes {
+            let (place, before) = (self.place, victims.bytes);
+            let gives_room = gives_room(context, &seats[place]);
+            let candidates = gives_room && has_candidates(context.memory.policy, &seats[place]);
+            self.seen.entries |= gives_room;
+            self.seen.candidates |= candidates;
+            let passed = if candidates {
+                seats[place].table.change_uncounted(|table| {
+                    let table = (place, table);
+                    self.hand.pass(
+                        context.memory.policy,
+                        &context.hasher,
+                        table,
+                        (&mut looks, bytes),
+                        victims,
+                    )
+                })
+            } else {
+                self.hand.skip();
+                skipped += 1;
+                looks -= usize::from(skipped.is_multiple_of(SEATS_PER_LOOK));
+                true
+            };
+            if passed {
+                self.place = if place + 1 < seats.len() { place + 1 } else { 0 };
+                self.in_vain += 1;
+            }
+            if passed && self.in_vain.is_multiple_of(seats.len()) {
+                self.hand.settle(victims);
+            }
+            if victims.bytes > before {
+                self.look_afresh();
+            } else if self.is_in_vain(seats.len()) {
+                let barren = self.seen.entries;
+                self.look_afresh();
+                self.is_barren = barren;
+                self.again = Some(context.now.moment + REST);
+                break;
+            }
+        }
     }
 
     /// Begins anew to look for victims.
@@ -118,200 +211,25 @@ fn above(grown: usize, brim: usize) -> usize {
     usize::try_from(grown.wrapping_sub(brim).cast_signed()).unwrap_or(0)
 }
 
-impl Shard {
-    /// Says what is evicted from now on when memory is full.
-    pub(crate) fn set_policy(&mut self, policy: Policy) {
-        self.eviction = Eviction::new(policy, &self.shared[usize::from(self.index)]);
-        self.limit_values();
-    }
+/// Whether evicting in a slot makes room where it is short.
+fn gives_room(context: &Context, seat: &Seat) -> bool {
+    let full = &context.members.full;
+    let is_copied_to_full = |group: &Group| {
+        !full.is_empty() && group.config().voters.iter().any(|id| full.contains_key(id))
+    };
+    let is_short_here = context.counters.tally.bytes() > mark(context);
+    let group = seat.group.as_ref().filter(|_| !seat.table.is_empty());
+    group.is_some_and(|group| group.serves() && (is_short_here || is_copied_to_full(group)))
+}
 
-    /// Has values be no longer than they may be by the policy and the limits that hold now.
-    pub(crate) fn limit_values(&mut self) {
-        let elsewhere = self.members.least_room.map_or(usize::MAX, |room| room as usize);
-        let room = self.bytes_max.min(elsewhere);
-        let (most, evicts) = (self.limits.bulk_bytes_max, self.eviction.policy.evicts());
-        self.eviction.value_bytes_max = if evicts { most.min(room) } else { most };
-        self.eviction.room = room;
-    }
+/// Whether the policy may have anything in a slot evicted.
+fn has_candidates(policy: Policy, seat: &Seat) -> bool {
+    !policy.is_volatile() || seat.table.first_expiry().is_some()
+}
 
-    /// Evicts what there is to evict, for about a millisecond.
-    pub(crate) fn tend_eviction(&mut self) {
-        let bytes = self.surplus();
-        if self.eviction.again.is_some_and(|again| self.now.moment < again) {
-            self.eviction.goes_on = false;
-            return;
-        }
-        self.eviction.again = None;
-        let freed = if bytes > 0 { self.evict(bytes, LOOKS_MAX) } else { 0 };
-        self.eviction.goes_on = freed < bytes && self.eviction.again.is_none();
-    }
-
-    /// Why what needs memory is refused in the slot at `place`, if it is. If entries may be
-    /// evicted, room is made for twice the bytes that come; and nothing is refused unless there
-    /// are none, or it would never fit: then all others would make room for it in vain.
-    pub(crate) fn refusal(&mut self, place: usize, bytes: usize) -> Option<&'static str> {
-        if self.eviction.policy.evicts() && bytes > self.eviction.room {
-            return Some(NEVER_FITS);
-        }
-        self.refuses(place, bytes).then_some(OUT_OF_MEMORY)
-    }
-
-    fn refuses(&mut self, place: usize, bytes: usize) -> bool {
-        if !self.lacks_room(place) {
-            return false;
-        }
-        if !self.eviction.policy.evicts() {
-            return true;
-        }
-        if !self.is_full() || self.eviction.is_barren {
-            return self.eviction.is_barren;
-        }
-        let surplus = self.surplus();
-        if !self.is_far_above() {
-            self.evict(surplus.min(2 * bytes), COMMAND_LOOKS_MAX);
-            return self.eviction.is_barren;
-        }
-        // A short command can make a long value, and few may be evicted by some policies: memory
-        // would grow while they are looked for.
-        self.evict(surplus, LOOKS_MAX);
-        self.eviction.is_barren || self.eviction.policy.is_volatile() && self.is_far_above()
-    }
-
-    /// Whether more is held than the limit allows for by far, and that is not for a limit that was
-    /// lowered.
-    fn is_far_above(&mut self) -> bool {
-        let bytes = self.counters.tally.bytes();
-        let crest = self.eviction.crest.map_or(bytes, |crest| crest.min(bytes));
-        let crest = crest.max(self.bytes_max);
-        self.eviction.crest = Some(crest);
-        bytes - crest > self.bytes_max / MARGIN
-    }
-
-    /// Bytes that slots led here have too many.
-    fn surplus(&mut self) -> usize {
-        let mark = self.mark();
-        let (tally, eviction) = (&self.counters.tally, &mut self.eviction);
-        let (bytes, grown) = (tally.bytes(), tally.grown());
-        if bytes <= mark && self.members.full.is_empty() {
-            eviction.brim = None;
-            eviction.look_afresh();
-            return 0;
-        }
-        eviction.brim.get_or_insert(grown);
-        let (led, all) = (tally.led() as u128, (tally.led() + tally.copied()) as u128);
-        // Nodes that make no room would take all of it that is made here.
-        let shared = self.members.features & MAKES_ROOM != 0;
-        let due = led == all || shared && self.now.moment >= eviction.share_due;
-        if bytes > self.bytes_max && due {
-            let part = (bytes - mark) as u128 * led / all.max(1);
-            eviction.lower_brim(grown, part as usize);
-            eviction.share_due = self.now.moment + SHARED_OUT;
-        }
-        eviction.brim.map_or(0, |brim| above(grown, brim))
-    }
-
-    /// Takes in how full others are: slots led here with copies there give up their part.
-    pub(crate) fn relieve_others(&mut self, before: &Members) {
-        if before.full == self.members.full || !self.eviction.policy.evicts() {
-            return;
-        }
-        let mut bytes = 0;
-        for seat in &self.seats {
-            let Some(group) = seat.group.as_ref().filter(|group| group.serves()) else { continue };
-            let voters = group.config().voters.iter();
-            let percent = voters.filter_map(|id| self.members.full.get(id)).max();
-            let percent = percent.map_or(RELIEVED_PERCENT, |percent| u64::from(*percent));
-            let over = u128::from(percent.saturating_sub(RELIEVED_PERCENT));
-            bytes += seat.table.bytes() as u128 * over / u128::from(percent);
-        }
-        if bytes > 0 {
-            self.eviction.lower_brim(self.counters.tally.grown(), bytes as usize);
-        }
-    }
-
-    /// Evicts entries of about so many bytes, as changes of their slots, and looks at so many at
-    /// most. Returns the bytes that they took.
-    fn evict(&mut self, bytes: usize, looks: usize) -> usize {
-        let mut victims = std::mem::take(&mut self.eviction.victims);
-        self.find_victims(bytes, looks, &mut victims);
-        for (place, found) in victims.by_table() {
-            if self.seats[place].group.as_ref().is_some_and(|group| group.serves()) {
-                let mut evicted = 0;
-                let policy = self.eviction.policy;
-                self.change(place, |keyspace| evicted = keyspace.evict(policy, found));
-                self.counters.evicted += evicted as u64;
-            }
-        }
-        let freed = victims.bytes;
-        victims.clear();
-        self.eviction.victims = victims;
-        freed
-    }
-
-    fn find_victims(&mut self, bytes: usize, mut looks: usize, victims: &mut Victims) {
-        let seats = self.seats.len();
-        let mut skipped = 0_usize;
-        while looks > 0 && victims.bytes < bytes {
-            let (place, before) = (self.eviction.place, victims.bytes);
-            let gives_room = self.gives_room(place);
-            let candidates = gives_room && self.has_candidates(place);
-            self.eviction.seen.entries |= gives_room;
-            self.eviction.seen.candidates |= candidates;
-            let passed = if candidates {
-                let Eviction { policy, hand, .. } = &mut self.eviction;
-                self.seats[place].table.change_uncounted(|table| {
-                    let table = (place, table);
-                    hand.pass(*policy, &self.hasher, table, (&mut looks, bytes), victims)
-                })
-            } else {
-                self.eviction.hand.skip();
-                skipped += 1;
-                looks -= usize::from(skipped.is_multiple_of(SEATS_PER_LOOK));
-                true
-            };
-            if passed {
-                self.eviction.place = if place + 1 < seats { place + 1 } else { 0 };
-                self.eviction.in_vain += 1;
-            }
-            if passed && self.eviction.in_vain.is_multiple_of(seats) {
-                self.eviction.hand.settle(victims);
-            }
-            if victims.bytes > before {
-                self.eviction.look_afresh();
-            } else if self.eviction.is_in_vain(seats) {
-                let barren = self.eviction.seen.entries;
-                self.eviction.look_afresh();
-                self.eviction.is_barren = barren;
-                self.eviction.again = Some(self.now.moment + REST);
-                break;
-            }
-        }
-    }
-
-    /// Whether evicting in the slot at `place` makes room where it is short.
-    fn gives_room(&self, place: usize) -> bool {
-        let seat = &self.seats[place];
-        !seat.table.is_empty()
-            && seat.group.as_ref().is_some_and(|group| group.serves())
-            && (self.counters.tally.bytes() > self.mark() || self.is_copied_to_full(place))
-    }
-
-    /// Whether a node that has a copy of the slot at `place` counts as full.
-    fn is_copied_to_full(&self, place: usize) -> bool {
-        let full = &self.members.full;
-        let group = self.seats[place].group.as_ref().filter(|_| !full.is_empty());
-        group.is_some_and(|group| group.config().voters.iter().any(|id| full.contains_key(id)))
-    }
-
-    /// Whether the policy may have anything in the slot at `place` evicted.
-    fn has_candidates(&self, place: usize) -> bool {
-        !self.eviction.policy.is_volatile() || self.seats[place].table.first_expiry().is_some()
-    }
-
-    /// Bytes above which this shard evicts.
-    fn mark(&self) -> usize {
-        self.bytes_max - self.bytes_max / MARGIN
-    }
+/// Bytes above which this shard evicts.
+fn mark(context: &Context) -> usize {
+    context.memory.shard_bytes_max - context.memory.shard_bytes_max / MARGIN
 }
 
 #[cfg(test)]
@@ -319,19 +237,21 @@ mod tests {
     use piccolo_schema::time::{Now, UnixMillis};
 
     use super::*;
-    use crate::shard::clients::session::Door;
-    use crate::shard::control::Control;
+
+    use crate::shard::context::control::Control;
+    use crate::shard::slots::shortage::{COMMAND_LOOKS_MAX, STEP_LOOKS_MAX};
     use crate::shard::stream::StreamKey;
-    use crate::shard::testing::leader;
-    use crate::shard::{TEND, task};
+    use crate::shard::testing::{configure, connect, leader};
+    use crate::shard::turn::TEND;
+    use crate::shard::{Shard, task};
 
     const LIMIT: usize = 4 << 20;
 
     fn shard(policy: Policy) -> (Shard, StreamKey) {
         let mut shard = leader(Now { moment: Moment(1), wall: UnixMillis(1_700_000_000_000) });
-        shard.set_memory_max(LIMIT);
-        shard.set_policy(policy);
-        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
+        configure(&mut shard, &Setting::MemoryMax(LIMIT));
+        configure(&mut shard, &Setting::Policy(policy));
+        let client = connect(&mut shard);
         (shard, client)
     }
 
@@ -345,14 +265,14 @@ mod tests {
     }
 
     fn wait(shard: &mut Shard) {
-        let Now { moment, wall } = shard.now;
+        let Now { moment, wall } = shard.around.context.now;
         let wall = UnixMillis(wall.0 + TEND.as_millis() as u64);
         shard.set_now(Now { moment: moment + TEND, wall });
         shard.turn();
     }
 
     fn bytes(shard: &Shard) -> usize {
-        shard.counters.tally.bytes()
+        shard.around.context.counters.tally.bytes()
     }
 
     /// Small ones make room for large ones, and the reverse.
@@ -369,7 +289,7 @@ mod tests {
                 (number, written) = (number + 1, written + value.len());
             }
             assert!(bytes(&shard) > LIMIT / 10 * 9, "{policy}: {} bytes", bytes(&shard));
-            assert!(shard.counters.evicted > 1000 && shard.probe_tally());
+            assert!(shard.around.context.counters.evicted > 1000 && shard.probe().is_tally_right());
         }
     }
 
@@ -394,14 +314,17 @@ mod tests {
         for number in 0..20_000_u32 {
             say(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
         }
-        shard.set_memory_max(LIMIT / 8);
-        let (mut turns, mut before) = (0, shard.counters.evicted);
+        configure(&mut shard, &Setting::MemoryMax(LIMIT / 8));
+        let (mut turns, mut before) = (0, shard.around.context.counters.evicted);
         while bytes(&shard) > LIMIT / 8 {
             assert_eq!(say(&mut shard, client, &[b"SET", b"k", b"v"]), b"+OK\r\n");
-            let evicted = shard.counters.evicted - before;
-            assert!(evicted <= (LOOKS_MAX + COMMAND_LOOKS_MAX + 99) as u64, "{evicted} at once");
-            assert!(evicted > 200 && shard.eviction.goes_on || bytes(&shard) <= LIMIT / 8);
-            (turns, before) = (turns + 1, shard.counters.evicted);
+            let evicted = shard.around.context.counters.evicted - before;
+            assert!(
+                evicted <= (STEP_LOOKS_MAX + COMMAND_LOOKS_MAX + 99) as u64,
+                "{evicted} at once"
+            );
+            assert!(evicted > 200 && shard.slots.eviction.goes_on || bytes(&shard) <= LIMIT / 8);
+            (turns, before) = (turns + 1, shard.around.context.counters.evicted);
         }
         assert!(turns > 5, "{turns} turns");
     }
@@ -453,7 +376,7 @@ mod tests {
         let grow = [&b"SETRANGE"[..], b"k", b"2000000", b"x"];
         assert!(say(&mut shard, client, &grow).starts_with(b"-ERR string exceeds"));
         assert_eq!(say(&mut shard, client, &[b"DBSIZE"]), b":1\r\n");
-        shard.set_policy(Policy::Refuse);
+        configure(&mut shard, &Setting::Policy(Policy::Refuse));
         assert_eq!(say(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT / 2]]), b"+OK\r\n");
     }
 
@@ -511,7 +434,7 @@ mod tests {
         for number in 0..60_000_u32 {
             say(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
         }
-        assert!(shard.eviction.is_barren);
+        assert!(shard.slots.eviction.is_barren);
         say(&mut shard, client, &[b"FLUSHALL"]);
         wait(&mut shard);
         for number in 0..60_000_u32 {
@@ -525,7 +448,7 @@ mod tests {
     fn what_has_no_end_any_more_stays() {
         let (mut shard, client) = shard(Policy::VolatileTtl);
         let mut number = 0_u32;
-        while shard.counters.evicted == 0 {
+        while shard.around.context.counters.evicted == 0 {
             let set = [b"SET", &number.to_be_bytes()[..], &[b'x'; 100], b"EX", b"9999"];
             say(&mut shard, client, &set);
             number += 1;
@@ -533,11 +456,11 @@ mod tests {
         for number in 0..number {
             say(&mut shard, client, &[b"PERSIST", &number.to_be_bytes()]);
         }
-        let evicted = shard.counters.evicted;
+        let evicted = shard.around.context.counters.evicted;
         for number in number..number + 20_000 {
             say(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
         }
-        assert_eq!(shard.counters.evicted, evicted);
-        assert_eq!(shard.counters.lookups.hits, 0, "nobody has read");
+        assert_eq!(shard.around.context.counters.evicted, evicted);
+        assert_eq!(shard.around.context.counters.lookups.hits, 0, "nobody has read");
     }
 }

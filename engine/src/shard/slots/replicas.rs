@@ -1,43 +1,39 @@
 //! The replicas of a shard: what they are told, and whether each is where it should be.
 
-use piccolo_ring::group::Group;
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_ring::group::{Effect, Group, Lane, Step};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::time::Moment;
 
-use crate::shard::Shard;
-use crate::shard::mesh::refusals;
+use super::Slots;
+use super::marks::Event;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
 
-impl Shard {
+impl Slots {
     /// Takes in what the replica of a slot on another node says.
-    pub(crate) fn receive_slot(&mut self, from: NodeId, message: SlotMessage) {
-        if self.members.gone.contains(&from) {
-            return;
-        }
-        if self.vacancies.asks() {
-            self.hear_of_vacant(from, &message);
-        }
+    pub(crate) fn hear(&mut self, around: &mut Around, from: NodeId, message: SlotMessage) {
         let place = self.place(message.slot);
         let slot = message.slot;
-        if matches!(message.body, Body::Stand(_)) {
-            self.queue.gifts.insert(slot, (from, self.now.moment));
-        }
-        let ring = self.wish.placement.digest();
+        let ring = around.context.wish.placement.digest();
         let seat = &mut self.seats[place];
         if seat.group.is_none() {
             let before = self.dropped.get(&slot).copied();
-            match Group::answer_unheld(self.me, from, &message, before) {
+            match Group::answer_unheld(around.context.me, from, &message, before) {
                 Ok(group) => {
                     seat.group = Some(Box::new(group));
-                    self.slot_count.note(slot);
+                    self.marks.changed.insert(slot);
                 }
                 Err(answer) => {
-                    return answer.into_iter().for_each(|effect| self.run_effect(place, *effect));
+                    return answer
+                        .into_iter()
+                        .for_each(|effect| self.run_effect(around, place, *effect));
                 }
             }
         }
         let opens = matches!(message.body, Body::Open { .. });
-        let rests = opens && self.losses.rests(slot, self.now.moment);
-        self.with_group(place, |group, support, out| {
+        let rests = opens && self.rests(slot, around.context.now.moment);
+        self.with_group(around, place, |group, support, out| {
             // Whose snapshot it is counts all the same: it may be a new leader.
             group.receive(from, message, ring, support, out);
             if rests {
@@ -46,86 +42,112 @@ impl Shard {
         });
     }
 
+    /// Whether a snapshot of a slot comes too early after one that could not be read.
+    fn rests(&mut self, slot: Slot, now: Moment) -> bool {
+        self.resting.retain(|_, until| *until > now);
+        self.resting.contains_key(&slot)
+    }
+
+    /// Begins a slot with nothing, as its only voter.
+    pub(crate) fn begin(&mut self, around: &mut Around, slot: Slot, before: Option<(Era, Term)>) {
+        let place = self.place(slot);
+        let origin = Version::origin(around.context.now.wall);
+        self.seats[place].group =
+            Some(Box::new(Group::create(around.context.me, slot, origin, before)));
+        self.marks.changed.insert(slot);
+        self.run_effect(around, place, Effect::Leads);
+        self.run_effect(around, place, Effect::Serves);
+        self.look_at(around, place);
+    }
+
+    /// Gives up the replica at `place`, with all that it holds.
+    pub(crate) fn discard(&mut self, around: &mut Around, place: usize) {
+        self.run_effect(around, place, Effect::Drop);
+        self.look_at(around, place);
+    }
+
     /// Notes whether the replica at `place` leads and takes work, whether it has something to say
     /// again, and whether it lacks a leader.
-    pub(crate) fn look_at(&mut self, place: usize) {
+    pub(super) fn look_at(&mut self, around: &mut Around, place: usize) {
         let slot = self.slot_at(place);
         self.routes.here.set(slot, self.seats[place].takes());
         let group = self.seats[place].group.as_ref();
         let leads = group.is_some_and(|group| group.is_leader());
-        let counted = self.counters.tally.leads().contains(slot);
+        let counted = around.context.counters.tally.leads().contains(slot);
         if leads == counted
-            && !self.unsettled.contains(slot)
+            && !self.marks.unsettled.contains(slot)
             && group.is_some_and(|group| group.is_quiet())
         {
             // As it was: whoever changes what it depends on marks it.
             return;
         }
         if leads != counted {
-            self.counters.tally.set_leads(slot, leads, &self.seats[place].table);
+            around.context.counters.tally.set_leads(slot, leads, &self.seats[place].table);
         }
-        if self.is_settled(place) {
-            return self.unsettled.remove(slot);
+        if self.is_settled(around, place) {
+            return self.marks.unsettled.remove(slot);
         }
-        self.unsettled.insert(slot);
+        self.marks.unsettled.insert(slot);
         let leader = self.seats[place].group.as_ref().map(|group| group.leader());
         if leader.is_some_and(|leader| !leader.is_some()) {
-            self.plan_election(place);
+            self.marks.events.push((slot, Event::Leaderless));
         }
     }
 
     /// Whether the replica at `place`, if there is one, has nothing to say again, and nobody has to
     /// tell it anything.
-    pub(crate) fn is_settled(&self, place: usize) -> bool {
+    pub(crate) fn is_settled(&self, around: &Around, place: usize) -> bool {
         let Some(group) = &self.seats[place].group else { return true };
         let (slot, route) = (self.slot_at(place), self.routes.get(self.slot_at(place)));
         let follows = || {
-            self.is_peer(group.leader())
+            around.peers.contains(group.leader())
                 && (route.era, route.term) <= (group.era(), group.term())
-                && self.wish.placement.owners(slot).contains(&self.me)
+                && around.context.wish.placement.owners(slot).contains(&around.context.me)
         };
         group.is_alone() || group.is_quiet() && (group.is_leader() || follows())
     }
 
     /// Whether the slot at `place` should be held or led here, and is not.
-    pub(crate) fn misses(&self, place: usize) -> bool {
-        let owners = self.wish.placement.owners(self.slot_at(place));
+    pub(crate) fn misses(&self, context: &Context, place: usize) -> bool {
+        let owners = context.wish.placement.owners(self.slot_at(place));
         let group = self.seats[place].group.as_ref();
-        if owners.first() == Some(&self.me) {
+        if owners.first() == Some(&context.me) {
             !group.is_some_and(|group| group.serves())
         } else {
-            owners.contains(&self.me) && !group.is_some_and(|group| group.has_vote())
+            owners.contains(&context.me) && !group.is_some_and(|group| group.has_vote())
         }
     }
 
-    /// Carries on what waited in slots whose state has changed.
-    pub(crate) fn tend_busy(&mut self) {
-        for slot in self.busy.take() {
-            let place = self.place(slot);
-            let serves = self.may_serve(place);
-            if !serves && self.seats[place].takes() {
-                self.busy.insert(slot);
-                while let Some(held) = self.seats[place].take_late(self.now.moment) {
-                    self.settle_error(held.reply_to, &refusals::not_served(slot));
-                }
-                continue;
+    /// The step that a slot led here should take.
+    pub(crate) fn step_of(&self, around: &Around, slot: Slot) -> Option<Step> {
+        let seat = &self.seats[self.place(slot)];
+        let group = seat.group.as_ref().filter(|group| group.is_leader())?;
+        Some(
+            group.next_step(around.context.wish.placement.owners(slot), &|node| {
+                around.presence(node)
+            }),
+        )
+    }
+
+    /// Has every slot looked at anew: where they should be has changed.
+    pub(crate) fn mark_all(&mut self, around: &Around) {
+        for (place, slot) in self.share.slots().enumerate() {
+            self.marks.wishes.set(slot, self.group(slot).is_some_and(Group::is_leader));
+            // Whoever follows may belong elsewhere now, and wait to be told so.
+            if !self.is_settled(around, place) {
+                self.marks.unsettled.insert(slot);
             }
-            for held in self.seats[place].take_held() {
-                if held.is_late(self.now.moment) {
-                    self.settle_error(held.reply_to, &refusals::not_served(slot));
-                } else if serves {
-                    self.execute(place, &held.work(), held.reply_to);
-                } else {
-                    self.bounce(place, &held.work(), held.reply_to);
-                }
-            }
-            self.seats[place].calm();
+            self.marks.changed.insert(slot);
         }
     }
 
-    /// The groups that this shard leads.
-    pub(crate) fn led(&self) -> impl Iterator<Item = &Group> {
-        self.seats.iter().filter_map(|seat| seat.group.as_deref()).filter(|group| group.is_leader())
+    /// A link to `node` is open: it is told what this shard leads, and where replicas stand.
+    pub(crate) fn link_opened(&mut self, around: &mut Around, node: NodeId, lane: Lane) {
+        if lane == Lane::Ordinary {
+            around.peers.tell_routes(node, self.led().map(Group::route));
+        }
+        self.renew_groups(around, node);
+        self.look_again(node);
     }
 
     /// A node can be reached again: the next step of each slot led here that it belongs to may be
@@ -133,17 +155,17 @@ impl Shard {
     pub(crate) fn look_again(&mut self, node: NodeId) {
         let led: Vec<Slot> =
             self.led().filter(|group| group.config().has(node)).map(Group::slot).collect();
-        self.queue.wishes.extend(led);
+        self.marks.wishes.extend(led);
     }
 
     /// A link to `node` is new: both ends state where they stand in the slots that they share.
-    pub(crate) fn renew_groups(&mut self, node: NodeId) {
+    fn renew_groups(&mut self, around: &mut Around, node: NodeId) {
         for place in 0..self.seats.len() {
             if self.seats[place].group.as_ref().is_none_or(|group| group.is_alone()) {
                 continue;
             }
             let leader = self.routes.get(self.slot_at(place)).leader;
-            self.with_group(place, |group, support, out| {
+            self.with_group(around, place, |group, support, out| {
                 group.link_renewed(node, out);
                 if leader == node {
                     group.report_to(node, support, out);
@@ -154,10 +176,10 @@ impl Shard {
 
     /// Another node supports this one under a new epoch: what it acknowledged before no longer
     /// counts, and it is asked where it stands in each slot that it votes in here.
-    pub(crate) fn epoch_changed(&mut self, by: NodeId, epoch: u64) {
+    pub(crate) fn epoch_changed(&mut self, around: &mut Around, by: NodeId, epoch: u64) {
         for place in 0..self.seats.len() {
             if self.seats[place].group.as_ref().is_some_and(|group| group.is_leader()) {
-                self.with_group(place, |group, _, out| group.epoch_changed(by, epoch, out));
+                self.with_group(around, place, |group, _, out| group.epoch_changed(by, epoch, out));
             }
         }
     }

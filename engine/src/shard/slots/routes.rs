@@ -1,20 +1,14 @@
 //! Who leads each slot, as far as this shard has heard.
 
-use std::time::Duration;
-
-use piccolo_ring::group::{Effect, Lane};
+use piccolo_ring::group::Lane;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::link::ROUTE_RANGES;
 use piccolo_schema::slot_message::Route;
 
-use crate::shard::Shard;
 use crate::slot_set::SlotSet;
 
 /// Slots per range over which routes are compared.
 const RANGE_SLOTS: usize = Slot::COUNT as usize / ROUTE_RANGES;
-
-/// Time between two statements of route digests to a peer.
-const DIGESTS: Duration = Duration::from_millis(500);
 
 /// A route for every slot. The greater (era, term) is right, so the order of news is irrelevant.
 #[derive(Debug)]
@@ -39,7 +33,7 @@ impl Routes {
     }
 
     /// Takes in a route; says whether it was news.
-    pub(crate) fn learn(&mut self, route: &Route) -> bool {
+    pub(super) fn learn(&mut self, route: &Route) -> bool {
         let known = &mut self.table[route.slot.index()];
         let newer = (route.era, route.term) > (known.era, known.term);
         let names_one = (route.era, route.term) == (known.era, known.term)
@@ -76,7 +70,7 @@ impl Routes {
     }
 }
 
-/// The same on every node: multiplications and shifts by splitmix64's constants.
+/// A hash that is equal on every node: multiplications and shifts by splitmix64's constants.
 fn mix(route: &Route) -> u64 {
     if !route.leader.is_some() {
         return 0;
@@ -89,82 +83,23 @@ fn mix(route: &Route) -> u64 {
     x ^ (x >> 31)
 }
 
-impl Shard {
-    /// Takes in whom the replica at `place` knows to lead.
-    pub(crate) fn learn_own_route(&mut self, place: usize) -> Option<Route> {
-        let route = self.seats[place].group.as_ref()?.route();
-        self.learn_route(&route, true);
-        Some(route)
-    }
+/// Where the leader of a slot is thought to be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Destination {
+    /// In this shard.
+    Here,
+    /// In another shard of this node.
+    Sibling(u16),
+    /// In another node, by this link.
+    Peer(NodeId, Lane),
+    /// Nobody is known to lead it.
+    Nowhere,
+}
 
-    /// Takes in who leads a slot. `spread`: the siblings are to hear of it, too.
-    pub(crate) fn learn_route(&mut self, route: &Route, spread: bool) {
-        if !self.routes.learn(route) {
-            return;
-        }
-        let slot = route.slot;
-        if spread {
-            for shard in 0..self.shards {
-                if shard != self.index {
-                    self.outbound[usize::from(shard)].routes.push(*route);
-                }
-            }
-        }
-        if self.shard_of(slot) != self.index {
-            return;
-        }
-        self.slot_count.note(slot);
-        self.routes_out.push(*route);
-        let place = self.place(slot);
-        if !self.is_settled(place) {
-            self.unsettled.insert(slot);
-        }
-        if let Some(group) = &self.seats[place].group
-            && group.era() < route.era
-            && route.leader != self.me
-        {
-            // Another node has brought this slot back without us: what is here is void.
-            if group.is_leader() {
-                // Who goes on once a majority is lost for good has asked, and holds as much.
-                if !self.vacancies.has_survivors(slot) {
-                    let keys = self.seats[place].table.len();
-                    self.losses.overtaken(slot, keys, self.now.moment);
-                }
-                self.run_effect(place, Effect::Deposed);
-            }
-            self.run_effect(place, Effect::Drop);
-            self.look_at(place);
-        }
-    }
-
-    /// Tells every peer who leads a slot of this shard.
-    pub(crate) fn tell_route(&mut self, route: Route) {
-        for peer in &mut self.peers {
-            if peer.ordinary.open {
-                peer.ordinary.batch.push_route(route);
-            }
-        }
-    }
-
-    /// States digests of the routes to one peer after the other: who has others answers with
-    /// them.
-    pub(crate) fn state_routes(&mut self) {
-        if self.now.moment.since(self.stated) < DIGESTS {
-            return;
-        }
-        self.stated = self.now.moment;
-        for seat in &mut self.seats {
-            seat.lower_fences(self.now.moment);
-        }
-        if self.peers.is_empty() {
-            return;
-        }
-        self.stated_to = (self.stated_to + 1) % self.peers.len();
-        let node = self.peers[self.stated_to].id;
-        let digests = *self.routes.digests();
-        if let Some(end) = self.open_link(node, Lane::Ordinary) {
-            end.batch.set_route_digests(digests);
-        }
+impl Destination {
+    /// Whether small work may overtake it.
+    pub(crate) fn is_bulk(self) -> bool {
+        matches!(self, Self::Peer(_, Lane::Bulk))
     }
 }
 

@@ -3,15 +3,11 @@
 use std::collections::VecDeque;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::ids::Slot;
-use piccolo_schema::link::RequestKind;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
-use super::gates::Queue;
-use crate::shard::clients::requests::DEADLINE;
-use crate::shard::clients::session::ReplyTo;
-use crate::shard::control::Members;
-use crate::shard::mesh::{Source, Work};
+use super::acknowledgement::Gated;
+use crate::shard::context::members::Members;
+use crate::shard::mesh::work::{Asker, DEADLINE, Head, Source, Work};
 use crate::store::tally::CountedTable;
 use crate::store::{SlotTable, prefetch};
 
@@ -26,7 +22,7 @@ pub(crate) struct Seat {
     pub(crate) table: CountedTable,
     pub(crate) group: Option<Box<Group>>,
     /// Replies that wait for a commit.
-    pub(crate) gated: Queue,
+    pub(crate) gated: Gated,
     /// What only slots on the move have.
     pub(crate) moving: Option<Box<Moving>>,
 }
@@ -60,25 +56,19 @@ struct Fence {
 /// Work that waits.
 #[derive(Debug)]
 pub(crate) struct Held {
-    slot: Slot,
-    kind: RequestKind,
-    resp3: bool,
-    fence: u32,
-    source: Source,
-    until: Moment,
+    head: Head,
     body: Vec<u8>,
-    pub(crate) reply_to: ReplyTo,
+    pub(crate) asker: Asker,
 }
 
 impl Held {
     /// Whether its asker has given it up.
-    pub(crate) fn is_late(&self, now: Moment) -> bool {
-        self.until <= now
+    pub(super) fn is_late(&self, now: Moment) -> bool {
+        self.head.until <= now
     }
 
     pub(crate) fn work(&self) -> Work<'_> {
-        let Self { slot, kind, resp3, fence, source, until, ref body, reply_to: _ } = *self;
-        Work { slot, kind, resp3, fence, source, until, body }
+        Work { head: self.head, body: &self.body }
     }
 }
 
@@ -92,14 +82,14 @@ impl Seat {
     /// Whether the slot is led here and needs no more care than executing a command: it is led
     /// alone, or the command only reads what is settled.
     #[inline]
-    pub(crate) fn is_plain(&mut self, writes: bool, now: Now, members: &Members) -> bool {
+    pub(super) fn is_plain(&mut self, writes: bool, now: Now, members: &Members) -> bool {
         self.moving.is_none() && self.group.as_ref().is_some_and(|group| group.is_alone())
             || !writes && self.is_settled(now.wall) && self.may_serve(now.moment, members)
     }
 
     /// Asks the processor for what [`Self::is_plain`] looks at, and for the bucket of a hash.
     #[inline]
-    pub(crate) fn fetch(&self, hash: u64) {
+    pub(crate) fn prefetch(&self, hash: u64) {
         self.table.prefetch_bucket(hash);
         if let Some(group) = &self.group {
             prefetch(&**group);
@@ -118,19 +108,19 @@ impl Seat {
 
     /// Whether the slot is led here, and nobody else can lead it now.
     #[inline]
-    pub(crate) fn may_serve(&mut self, now: Moment, members: &Members) -> bool {
+    pub(super) fn may_serve(&mut self, now: Moment, members: &Members) -> bool {
         let Some(group) = &mut self.group else { return false };
         let until = |voter, epoch| members.bonds.counts_until(voter, epoch);
         group.is_alone() || group.serves() && group.is_leased(now, until)
     }
 
-    pub(crate) fn moving(&mut self) -> &mut Moving {
+    pub(super) fn moving(&mut self) -> &mut Moving {
         self.moving.get_or_insert_default()
     }
 
     /// Whether a request has been overtaken by a bounce of its asker's: then it is bounced too.
     /// One that has seen the bounce lifts the fence.
-    pub(crate) fn fenced(&mut self, source: Source, fence: u32) -> bool {
+    pub(super) fn fenced(&mut self, source: Source, fence: u32) -> bool {
         let Some(moving) = &mut self.moving else { return false };
         let Some(at) = moving.fences.iter().position(|fence| fence.source == source) else {
             return false;
@@ -143,7 +133,7 @@ impl Seat {
     }
 
     /// Remembers that a request of this asker was bounced.
-    pub(crate) fn raise_fence(&mut self, source: Source, fence: u32, now: Moment) {
+    pub(super) fn raise_fence(&mut self, source: Source, fence: u32, now: Moment) {
         let fences = &mut self.moving().fences;
         let round = fence.wrapping_add(1);
         match fences.iter_mut().find(|fence| fence.source == source) {
@@ -153,20 +143,18 @@ impl Seat {
     }
 
     /// Whether work waits here already: what comes later must wait behind it.
-    pub(crate) fn has_held(&self) -> bool {
+    pub(super) fn has_held(&self) -> bool {
         self.moving.as_ref().is_some_and(|moving| !moving.held.is_empty())
     }
 
     /// Keeps work until it is known who serves. Returns false if too much waits already.
-    pub(crate) fn hold(&mut self, work: &Work<'_>, reply_to: ReplyTo) -> bool {
+    pub(crate) fn hold(&mut self, work: &Work<'_>, asker: Asker) -> bool {
         let moving = self.moving();
         if moving.held_bytes + work.body.len() > HELD_BYTES_MAX {
             return false;
         }
         moving.held_bytes += work.body.len();
-        let Work { slot, kind, resp3, fence, source, until, body } = *work;
-        let body = body.to_vec();
-        moving.held.push_back(Held { slot, kind, resp3, fence, source, until, body, reply_to });
+        moving.held.push_back(Held { head: work.head, body: work.body.to_vec(), asker });
         true
     }
 
@@ -178,7 +166,7 @@ impl Seat {
 
     /// Takes out work whose asker has given it up. It lies at the front: all have the same time,
     /// but for the largest.
-    pub(crate) fn take_late(&mut self, now: Moment) -> Option<Held> {
+    pub(super) fn take_late(&mut self, now: Moment) -> Option<Held> {
         let moving = self.moving.as_mut()?;
         moving.held.front().filter(|held| held.is_late(now))?;
         let held = moving.held.pop_front()?;
@@ -186,7 +174,7 @@ impl Seat {
         Some(held)
     }
 
-    pub(crate) fn take_held(&mut self) -> VecDeque<Held> {
+    pub(super) fn take_held(&mut self) -> VecDeque<Held> {
         self.moving.as_mut().map_or_else(VecDeque::new, |moving| {
             moving.held_bytes = 0;
             std::mem::take(&mut moving.held)
@@ -203,7 +191,7 @@ impl Seat {
     }
 
     /// Drops what only a moving slot has, if nothing of it is in use.
-    pub(crate) fn calm(&mut self) {
+    pub(super) fn calm(&mut self) {
         if self.moving.as_ref().is_some_and(|moving| moving.is_idle()) {
             self.moving = None;
         }

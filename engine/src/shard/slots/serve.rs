@@ -1,249 +1,192 @@
-//! Work executed where its slot is led.
-
-use std::ops::Range;
+//! Work for a slot is executed, kept until it is known who leads, or bounced.
 
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
-use piccolo_schema::link::Outcome;
-use piccolo_schema::slot_message::Records;
+use piccolo_schema::link::{Outcome, RequestKind};
 
-use super::seat::Seat;
+use super::Slots;
+use super::scratch::SCRATCH_BYTES_KEPT;
 use crate::command::run::run;
-use crate::keyspace::Keyspace;
-use crate::resp::reply::{self, Reply};
-use crate::shard::Shard;
-use crate::shard::acks::Acks;
-use crate::shard::clients::session::ReplyTo;
-use crate::shard::mesh::{Address, Source, Work};
-use crate::shard::mesh::{refusals, too_long};
-use crate::store::HELD_BYTES_MIN;
+use crate::resp::reply;
+use crate::resp::reply::Reply;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::mesh::answers::Answer;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::too_long;
+use crate::shard::mesh::work::{Asker, Head, Work};
 
-impl Shard {
-    /// The place of a slot of this shard among its seats.
-    #[inline]
-    pub(crate) fn place(&self, slot: Slot) -> usize {
-        self.share.place(slot)
-    }
-
-    /// The slot at a place.
-    pub(crate) fn slot_at(&self, place: usize) -> Slot {
-        self.share.slot_at(place)
-    }
-
-    /// Executes work, or holds it, or bounces it: whatever becomes of it goes to `reply_to`.
-    pub(crate) fn serve(&mut self, work: &Work<'_>, reply_to: ReplyTo) {
-        if work.until <= self.now.moment {
+impl Slots {
+    /// Executes work, or holds it, or bounces it: whatever becomes of it goes to `asker`.
+    pub(crate) fn serve(&mut self, around: &mut Around, work: &Work<'_>, asker: Asker) {
+        if work.head.until <= around.context.now.moment {
             // Its client has been told that its fate is unknown: better it had none.
-            return self.settle_error(reply_to, &refusals::not_served(work.slot));
+            return around.refuse(asker, ClusterError::NotServed(work.head.slot));
         }
-        let place = self.place(work.slot);
+        let place = self.place(work.head.slot);
         let seat = &mut self.seats[place];
-        if seat.fenced(work.source, work.fence) {
-            return self.bounce(place, work, reply_to);
+        if seat.fenced(work.head.source, work.head.fence) {
+            return self.bounce(around, place, work, asker);
         }
         let free = !seat.has_held();
-        if self.may_serve(place) && free {
-            self.execute(place, work, reply_to);
+        if self.may_serve(&around.context, place) && free {
+            self.execute(around, place, work, asker);
         } else if self.seats[place].takes() {
-            self.busy.insert(work.slot);
-            if !self.seats[place].hold(work, reply_to) {
-                self.settle_error(reply_to, refusals::BUSY);
+            self.busy.insert(work.head.slot);
+            if !self.seats[place].hold(work, asker) {
+                around.refuse(asker, ClusterError::Busy);
             }
         } else {
-            self.bounce(place, work, reply_to);
+            self.bounce(around, place, work, asker);
         }
     }
 
     /// Whether the slot at `place` is led here, and nobody else can lead it now: then reads see
     /// everything that was ever acknowledged.
     #[inline]
-    pub(crate) fn may_serve(&mut self, place: usize) -> bool {
-        self.seats[place].may_serve(self.now.moment, &self.members)
+    fn may_serve(&mut self, context: &Context, place: usize) -> bool {
+        self.seats[place].may_serve(context.now.moment, &context.members)
     }
 
-    pub(crate) fn bounce(&mut self, place: usize, work: &Work<'_>, reply_to: ReplyTo) {
+    fn bounce(&mut self, around: &mut Around, place: usize, work: &Work<'_>, asker: Asker) {
         let seat = &mut self.seats[place];
-        seat.raise_fence(work.source, work.fence, self.now.moment);
-        let mut route = *self.routes.get(work.slot);
+        seat.raise_fence(work.head.source, work.head.fence, around.context.now.moment);
+        let mut route = *self.routes.get(work.head.slot);
         if let Some(group) = &seat.group
             && (group.era(), group.term()) > (route.era, route.term)
             && group.leader().is_some()
         {
             route = group.route();
         }
-        self.settle_outcome(reply_to, &Outcome::Bounced(route));
+        around.answer(asker, Answer::Outcome(Outcome::Bounced(route)));
     }
 
     /// Executes work as the serving leader.
-    pub(crate) fn execute(&mut self, place: usize, work: &Work<'_>, reply_to: ReplyTo) {
-        let mut reply = std::mem::take(&mut self.kept.reply);
-        reply.clear();
-        if work.source != (Source { node: self.me, shard: self.index }) {
-            self.slowlog.served(work.body);
+    fn execute(&mut self, around: &mut Around, place: usize, work: &Work<'_>, asker: Asker) {
+        let Head { kind, resp3, source, .. } = work.head;
+        if source != around.source() {
+            around.context.slowlog.served(work.body);
         }
-        let refusal = self.refusal(place, work.body.len());
-        let mut spans = std::mem::take(&mut self.kept.spans);
-        let mut pieces = std::mem::take(&mut self.kept.pieces);
-        let waits = self.change(place, |keyspace| {
-            let reply = &mut Reply::new(&mut reply, work.resp3).with_pieces(&mut pieces);
-            run(work.kind, work.body, refusal, &mut spans, keyspace, reply);
-        });
-        self.kept.keep_spans(spans);
-        if !pieces.is_empty() {
-            // Only a command that answers with one value does so: GET, GETDEL and their like.
-            if waits.is_none() && self.settle_value(reply_to, &pieces[0].value) {
-                return self.kept.keep_reply(reply, pieces);
-            }
-            reply = reply::whole(&reply, &pieces);
-            pieces.clear();
-        }
-        if reply.len() > BODY_BYTES_MAX && reply_to.leaves_node() {
-            reply = too_long::shortened(work.kind, &reply, work.resp3);
-        }
-        match waits {
-            Some(version) => {
-                self.gates.close(&mut self.seats[place].gated, version, reply_to, &reply);
-            }
-            None => self.settle_reply(reply_to, &reply),
-        }
-        self.kept.keep_reply(reply, pieces);
-    }
-
-    /// Opens the slot at `place` for `run`, numbers and spreads what it changes. Returns the
-    /// version that must be committed before the outcome may be told, if it is not yet.
-    #[inline]
-    pub(crate) fn change(
-        &mut self,
-        place: usize,
-        run: impl FnOnce(&mut Keyspace<'_>),
-    ) -> Option<Version> {
-        let (slot, value_bytes_max) = (self.slot_at(place), self.eviction.value_bytes_max);
-        let Seat { table, group: Some(group), .. } = &mut self.seats[place] else { return None };
-        let version = group.next_version();
-        let alone = group.is_alone();
-        let changes = (!alone).then_some(&mut self.kept.changes);
-        let dirty = table.change(&mut self.counters.tally, slot, |table| {
-            let mut keyspace = Keyspace::new(table, self.hasher, self.now.wall, version, changes)
-                .with_value_bytes_max(value_bytes_max)
-                .with_policy(self.eviction.policy)
-                .with_lender(&self.kept.lender)
-                .with_lookups(Some(&mut self.counters.lookups));
-            run(&mut keyspace);
-            self.counters.expired += u64::from(keyspace.expired());
-            self.reclaim.graves.extend(keyspace.take_cleared());
-            keyspace.dirty()
-        });
-        if alone {
-            if dirty {
-                group.advance_alone(version);
-            }
-            return None;
-        }
-        if dirty {
-            self.spread(place);
-        }
-        let group = self.seats[place].group.as_ref()?;
-        let last = group.last();
-        let waits = group.committed() < last && self.acks == Acks::Majority;
-        waits.then_some(last)
-    }
-
-    /// Hands what was changed to those who follow.
-    fn spread(&mut self, place: usize) {
-        let mut changes = std::mem::take(&mut self.kept.changes);
-        if changes.too_long {
-            self.with_group(place, |group, _, out| group.append_unsent(out));
-            self.queue.wishes.insert(self.slot_at(place));
+        let mut reply = std::mem::take(&mut self.scratch.reply);
+        let mut pieces = std::mem::take(&mut self.scratch.pieces);
+        let writer = &mut Reply::new(&mut reply, resp3).with_pieces(&mut pieces);
+        let awaited = self.run(around, place, kind, work.body, writer);
+        // Only a command that answers with one value has a piece: GET, GETDEL and their like.
+        if let (Some(piece), None) = (pieces.first(), awaited) {
+            around.answer(asker, Answer::Value(&piece.value));
         } else {
-            // Long ones go as they are, others share memory.
-            let mut long = Records::new();
-            if changes.records.len() >= HELD_BYTES_MIN {
-                long = std::mem::take(&mut changes.records).into();
+            if !pieces.is_empty() {
+                reply = reply::whole(&reply, &pieces);
             }
-            let (records, all) = match &long[..] {
-                [] => (self.kept.told.keep(&changes.records), &changes.records[..]),
-                all => (long.clone(), all),
-            };
-            self.with_group(place, |group, _, out| {
-                group.append(records, &mut |cursor| behind(all, &changes.spans, cursor), out);
-            });
-        }
-        changes.clear();
-        self.kept.changes = changes;
-    }
-
-    /// Gives a finished reply to whom it is for.
-    pub(crate) fn settle_reply(&mut self, reply_to: ReplyTo, reply: &[u8]) {
-        self.settle_outcome(reply_to, &Outcome::Done(reply));
-    }
-
-    pub(crate) fn settle_error(&mut self, reply_to: ReplyTo, text: &str) {
-        let mut bytes = Vec::new();
-        Reply::new(&mut bytes, false).error(text);
-        self.settle_reply(reply_to, &bytes);
-    }
-
-    pub(crate) fn settle_outcome(&mut self, reply_to: ReplyTo, outcome: &Outcome<'_>) {
-        match reply_to {
-            ReplyTo::Session { stream, ticket, part } => match outcome {
-                Outcome::Done(reply) => self.resolve(stream, ticket, part, reply),
-                Outcome::Unknown | Outcome::Bounced(_) => {
-                    self.settle_error(reply_to, refusals::UNKNOWN);
-                }
-            },
-            ReplyTo::Sibling { shard, address } if shard == self.index => match address {
-                Address::Own(id) => self.answered(id, outcome),
-                Address::Link(stream, id) => self.reply_on_link(stream, id, outcome),
-            },
-            ReplyTo::Sibling { shard, address } => {
-                self.outbound[usize::from(shard)].push_answer(address, outcome);
+            if reply.len() > BODY_BYTES_MAX && asker.is_remote() {
+                reply = too_long::shortened(kind, &reply, resp3);
             }
-            ReplyTo::Link { stream, id } => self.reply_on_link(stream, id, outcome),
-            ReplyTo::Nobody => {}
+            if let Some(version) = awaited {
+                self.gates.close(&mut self.seats[place].gated, version, asker, &reply);
+            } else if reply.len() > SCRATCH_BYTES_KEPT && !asker.is_remote() {
+                let answers = around.mesh.answers_for(asker.shard);
+                answers.push_long(asker.address, std::mem::take(&mut reply));
+            } else {
+                around.reply(asker, &reply);
+            }
+        }
+        pieces.clear();
+        self.scratch.pieces = pieces;
+        self.scratch.keep_reply(reply);
+    }
+
+    /// Executes an internal command at a [plain place](Self::plain_place), and shows its reply.
+    pub(crate) fn run_internal<R>(
+        &mut self,
+        around: &mut Around,
+        place: usize,
+        body: &[u8],
+        take: impl FnOnce(&[u8]) -> R,
+    ) -> R {
+        let mut reply = std::mem::take(&mut self.scratch.reply);
+        self.run(around, place, RequestKind::Sweep, body, &mut Reply::new(&mut reply, false));
+        let taken = take(&reply);
+        self.scratch.keep_reply(reply);
+        taken
+    }
+
+    /// Runs whole commands, once room is made for them. Returns what their reply has to wait for.
+    #[inline]
+    fn run(
+        &mut self,
+        around: &mut Around,
+        place: usize,
+        kind: RequestKind,
+        body: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Option<Version> {
+        let refusal = self.refusal(around, place, body.len());
+        let mut spans = std::mem::take(&mut self.scratch.spans);
+        let awaited = self.change(around, place, |keyspace| {
+            run(kind, body, refusal, &mut spans, keyspace, reply);
+        });
+        self.scratch.keep_spans(spans);
+        awaited
+    }
+
+    /// Carries on what waited in slots whose state has changed.
+    #[inline]
+    pub(crate) fn tend_busy(&mut self, around: &mut Around) {
+        if !self.busy.is_empty() {
+            self.busy.take().into_iter().for_each(|slot| self.carry_on(around, slot));
         }
     }
-}
 
-/// The records of a change that lie behind a snapshot's cursor.
-fn behind(records: &[u8], spans: &[(u64, Range<usize>)], cursor: u64) -> Option<Records> {
-    let spans = spans.iter().filter(|(hash, _)| *hash < cursor);
-    let bytes: Vec<u8> =
-        spans.flat_map(|(_, span)| records[span.clone()].iter().copied()).collect();
-    (!bytes.is_empty()).then(|| Records::from(bytes))
+    fn carry_on(&mut self, around: &mut Around, slot: Slot) {
+        let place = self.place(slot);
+        let serves = self.may_serve(&around.context, place);
+        if !serves && self.seats[place].takes() {
+            self.busy.insert(slot);
+            while let Some(held) = self.seats[place].take_late(around.context.now.moment) {
+                around.refuse(held.asker, ClusterError::NotServed(slot));
+            }
+            return;
+        }
+        for held in self.seats[place].take_held() {
+            if held.is_late(around.context.now.moment) {
+                around.refuse(held.asker, ClusterError::NotServed(slot));
+            } else if serves {
+                self.execute(around, place, &held.work(), held.asker);
+            } else {
+                self.bounce(around, place, &held.work(), held.asker);
+            }
+        }
+        self.seats[place].calm();
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::link::RequestKind;
     use std::time::Duration;
 
-    use piccolo_schema::ids::NodeId;
-    use piccolo_schema::key_slot::slot_of;
     use piccolo_schema::link::Fetch;
     use piccolo_schema::time::{Moment, Now};
 
     use super::*;
     use crate::resp::value;
+    use crate::shard::mesh::work::Address;
     use crate::shard::task;
-    use crate::shard::testing::{Said, leader, said_on_link};
-
-    fn work(kind: RequestKind, until: Moment, body: &[u8]) -> Work<'_> {
-        let source = Source { node: NodeId(2), shard: 0 };
-        Work { slot: slot_of(b"k"), kind, resp3: false, fence: 0, source, until, body }
-    }
+    use crate::shard::testing::{NOBODY, Said, leader, said_on_link, serve, work};
 
     /// Its client has been told that its fate is unknown: it is not executed behind its back.
     #[test]
     fn work_whose_asker_has_given_it_up_is_not_executed() {
         let now = Now { moment: Moment(1_000_000), ..Now::default() };
         let mut shard = leader(now);
-        let mut serve = |until: Moment| {
+        let mut keys_after = |until: Moment| {
             let body = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
-            shard.serve(&work(RequestKind::Command, until, body), ReplyTo::Nobody);
-            shard.counters.tally.led()
+            let mut set = work(b"k", RequestKind::Command, body);
+            set.head.until = until;
+            serve(&mut shard, NOBODY, &set);
+            shard.around.context.counters.tally.led()
         };
-        assert_eq!(serve(now.moment), 0);
-        assert_eq!(serve(now.moment + Duration::from_millis(1)), 1);
+        assert_eq!(keys_after(now.moment), 0);
+        assert_eq!(keys_after(now.moment + Duration::from_millis(1)), 1);
     }
 
     /// A frame that the peer does not take would end the link, with what others asked on it.
@@ -251,9 +194,8 @@ mod tests {
     fn a_reply_longer_than_a_frame_is_an_error_and_the_link_stays() {
         let now = Now { moment: Moment(1_000_000), ..Now::default() };
         let mut shard = leader(now);
-        let until = now.moment + Duration::from_secs(1);
         let set = task::command(&[b"SET", b"k", &vec![b'x'; 40 << 20]]);
-        shard.serve(&work(RequestKind::Command, until, &set), ReplyTo::Nobody);
+        serve(&mut shard, NOBODY, &work(b"k", RequestKind::Command, &set));
         let stream = shard.accept_link();
         let twice = [task::command(&[b"GET", b"k"]), task::command(&[b"GET", b"k"])].concat();
         let asks = [
@@ -261,11 +203,10 @@ mod tests {
             (RequestKind::Unit, twice),
         ];
         for (id, (kind, body)) in asks.iter().enumerate() {
-            let reply_to = ReplyTo::Link { stream, id: id as u64 };
-            shard.serve(&work(*kind, until, body), reply_to);
+            serve(&mut shard, Address::Link(stream, id as u64), &work(b"k", *kind, body));
         }
         let mut said = said_on_link(&mut shard, stream);
-        shard.settle_offer(stream, Fetch { id: 1, wanted: true });
+        shard.around.peers.settle_offer(stream, Fetch { id: 1, wanted: true });
         said.extend(said_on_link(&mut shard, stream));
         let [Said::Reply(0, many), Said::Offer(1, _), Said::Reply(1, unit)] = &said[..] else {
             panic!("{} things said", said.len())

@@ -24,6 +24,11 @@ impl Share {
         (usize::from(Slot::COUNT) - usize::from(self.index)).div_ceil(usize::from(self.shards))
     }
 
+    /// Its slots, in the order of their places.
+    pub(crate) fn slots(self) -> impl Iterator<Item = Slot> {
+        (0..self.len()).map(move |place| self.slot_at(place))
+    }
+
     /// The shard that has a slot.
     #[inline]
     pub(crate) fn shard_of(self, slot: Slot) -> u16 {

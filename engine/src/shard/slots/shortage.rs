@@ -1,4 +1,4 @@
-//! Where memory is short, and what is refused for it.
+//! Where memory is short, and whether room is made or a command is refused for it.
 //!
 //! The leader of a slot decides. Whoever takes a command in looks ahead as far as it knows, so that
 //! of what goes to several slots either all is refused or nothing.
@@ -6,25 +6,98 @@
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
-use super::dispatch::Destination;
+use super::Slots;
+use super::routes::Destination;
 use crate::command::Command;
+use crate::command::run::{NEVER_FITS, OUT_OF_MEMORY};
 use crate::resp::Args;
-use crate::shard::Shard;
-use crate::shard::clients::session::Queued;
-use crate::shard::task::with_args;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::task::{Queued, with_args};
 
-impl Shard {
-    /// Whether this shard holds as much as it may.
-    pub(crate) fn is_full(&self) -> bool {
-        self.counters.tally.bytes() > self.bytes_max
+/// Entries that one step looks at: about a millisecond, if all are evicted.
+pub(super) const STEP_LOOKS_MAX: usize = 2048;
+
+/// Entries that are looked at before one command that finds the shard full.
+pub(super) const COMMAND_LOOKS_MAX: usize = 256;
+
+impl Slots {
+    /// Evicts what there is to evict, for about a millisecond.
+    pub(crate) fn tend_eviction(&mut self, around: &mut Around) {
+        let bytes = self.eviction.surplus(&around.context);
+        if self.eviction.again.is_some_and(|again| around.context.now.moment < again) {
+            self.eviction.goes_on = false;
+            return;
+        }
+        self.eviction.again = None;
+        let freed = if bytes > 0 { self.evict(around, bytes, STEP_LOOKS_MAX) } else { 0 };
+        self.eviction.goes_on = freed < bytes && self.eviction.again.is_none();
+    }
+
+    /// Why what needs memory is refused in the slot at `place`, if it is. If entries may be
+    /// evicted, room is made for twice the bytes that come; and nothing is refused unless there
+    /// are none, or it would never fit: then all others would make room for it in vain.
+    pub(crate) fn refusal(
+        &mut self,
+        around: &mut Around,
+        place: usize,
+        bytes: usize,
+    ) -> Option<&'static str> {
+        if around.context.memory.policy.evicts() && bytes > around.context.memory.least_shard_bytes
+        {
+            return Some(NEVER_FITS);
+        }
+        self.refuses(around, place, bytes).then_some(OUT_OF_MEMORY)
+    }
+
+    fn refuses(&mut self, around: &mut Around, place: usize, bytes: usize) -> bool {
+        if !self.lacks_room(&around.context, place) {
+            return false;
+        }
+        if !around.context.memory.policy.evicts() {
+            return true;
+        }
+        if !around.context.is_full() || self.eviction.is_barren {
+            return self.eviction.is_barren;
+        }
+        let surplus = self.eviction.surplus(&around.context);
+        if !self.eviction.is_far_above(&around.context) {
+            self.evict(around, surplus.min(2 * bytes), COMMAND_LOOKS_MAX);
+            return self.eviction.is_barren;
+        }
+        // A short command can make a long value, and few may be evicted by some policies: memory
+        // would grow while they are looked for.
+        self.evict(around, surplus, STEP_LOOKS_MAX);
+        self.eviction.is_barren
+            || around.context.memory.policy.is_volatile()
+                && self.eviction.is_far_above(&around.context)
+    }
+
+    /// Evicts entries of about so many bytes, as changes of their slots, and looks at so many at
+    /// most. Returns the bytes that they took.
+    fn evict(&mut self, around: &mut Around, bytes: usize, looks: usize) -> usize {
+        let mut victims = std::mem::take(&mut self.eviction.victims);
+        self.eviction.find_victims(&around.context, &mut self.seats, bytes, looks, &mut victims);
+        for (place, found) in victims.by_table() {
+            if self.seats[place].group.as_ref().is_some_and(|group| group.serves()) {
+                let mut evicted = 0;
+                let policy = around.context.memory.policy;
+                self.change(around, place, |keyspace| evicted = keyspace.evict(policy, found));
+                around.context.counters.evicted += evicted as u64;
+            }
+        }
+        let freed = victims.bytes;
+        victims.clear();
+        self.eviction.victims = victims;
+        freed
     }
 
     /// Whether the slot at `place` may not grow: there is no room here, or on a node that has a
     /// copy. Who follows takes whatever its leader took.
-    pub(crate) fn lacks_room(&self, place: usize) -> bool {
-        let members = &self.members;
+    fn lacks_room(&self, context: &Context, place: usize) -> bool {
+        let members = &context.members;
         let group = self.seats[place].group.as_ref().filter(|_| !members.full.is_empty());
-        self.is_full()
+        context.is_full()
             || group
                 .is_some_and(|group| group.config().voters.iter().any(|id| members.is_full(*id)))
     }
@@ -33,70 +106,71 @@ impl Shard {
     /// that of all its keys, if they share one.
     pub(crate) fn lacks_room_for(
         &self,
+        context: &Context,
         command: &Command,
         slot: Option<Slot>,
         args: &Args<'_>,
     ) -> bool {
         // Where entries may be evicted, who executes it makes room.
-        if !command.needs_memory() || self.makes_room() || !self.is_short_anywhere() {
+        if !command.needs_memory() || self.makes_room(context) || !is_short_anywhere(context) {
             return false;
         }
         let mut keys = command.keys(args.len()).map(|index| slot_of(args.get(index)));
-        slot.map_or_else(|| keys.any(|slot| self.is_short_at(slot)), |slot| self.is_short_at(slot))
+        slot.map_or_else(
+            || keys.any(|slot| self.is_short_at(context, slot)),
+            |slot| self.is_short_at(context, slot),
+        )
     }
 
-    /// The same for any command of a transaction.
-    pub(crate) fn lacks_room_for_any(&self, queue: &[Queued]) -> bool {
-        !self.makes_room()
-            && self.is_short_anywhere()
+    /// Whether any command of a transaction is refused so.
+    pub(crate) fn lacks_room_for_any(&self, context: &Context, queue: &[Queued]) -> bool {
+        !self.makes_room(context)
+            && is_short_anywhere(context)
             && queue.iter().any(|queued| {
                 let Queued { command, slot, .. } = queued;
-                with_args(queued, |args| self.lacks_room_for(command, *slot, args))
+                with_args(queued, |args| self.lacks_room_for(context, command, *slot, args))
             })
     }
 
-    fn makes_room(&self) -> bool {
-        self.eviction.policy.evicts() && !self.eviction.is_barren
+    fn makes_room(&self, context: &Context) -> bool {
+        context.memory.policy.evicts() && !self.eviction.is_barren
     }
 
-    fn is_short_anywhere(&self) -> bool {
-        !self.members.full.is_empty() || (0..self.shards).any(|shard| self.is_short_in(shard))
-    }
-
-    fn is_short_at(&self, slot: Slot) -> bool {
-        match self.destination(slot, 0) {
-            Destination::Here => self.lacks_room(self.place(slot)),
-            Destination::Sibling(shard) => self.is_short_in(shard),
-            Destination::Peer(node, _) => self.members.is_full(node),
+    fn is_short_at(&self, context: &Context, slot: Slot) -> bool {
+        match self.destination(context, slot, 0) {
+            Destination::Here => self.lacks_room(context, self.place(slot)),
+            Destination::Sibling(shard) => is_short_in(context, shard),
+            Destination::Peer(node, _) => context.members.is_full(node),
             Destination::Nowhere => false,
         }
     }
+}
 
-    fn is_short_in(&self, shard: u16) -> bool {
-        let told = self.shared[usize::from(shard)].bytes.get() as usize;
-        if shard == self.index { self.is_full() } else { told > self.bytes_max }
-    }
+fn is_short_anywhere(context: &Context) -> bool {
+    !context.members.full.is_empty() || (0..context.shards).any(|shard| is_short_in(context, shard))
+}
+
+fn is_short_in(context: &Context, shard: u16) -> bool {
+    let told = context.shared[usize::from(shard)].bytes.get() as usize;
+    if shard == context.index { context.is_full() } else { told > context.memory.shard_bytes_max }
 }
 
 #[cfg(test)]
 mod tests {
     use piccolo_schema::link::RequestKind;
-    use piccolo_schema::time::{Moment, Now};
+    use piccolo_schema::time::Now;
 
-    use super::*;
-    use crate::shard::clients::session::{Door, ReplyTo};
-    use crate::shard::mesh::{Source, Work};
+    use crate::shard::context::settings::Setting;
+    use crate::shard::mesh::work::Address;
     use crate::shard::stream::StreamKey;
-    use crate::shard::task;
-    use crate::shard::testing::{Said, exchange, leader, pair, said_on_link};
+    use crate::shard::testing::{
+        Said, configure, connect, exchange, leader, pair, said_on_link, serve, work,
+    };
+    use crate::shard::{Shard, task};
 
     const REFUSED: &str = "-OOM command not allowed when used memory > 'maxmemory'. Raise that, \
                            or have keys evicted: CONFIG SET maxmemory-policy allkeys-lru, on \
                            every node\r\n";
-
-    fn accept(shard: &mut Shard) -> StreamKey {
-        shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client)
-    }
 
     fn say(shard: &mut Shard, client: StreamKey, line: &str) -> String {
         shard.received(client, format!("{line}\r\n").as_bytes());
@@ -109,13 +183,13 @@ mod tests {
     #[test]
     fn of_a_transaction_that_finds_no_memory_nothing_is_done() {
         let mut shard = leader(Now::default());
-        let client = accept(&mut shard);
+        let client = connect(&mut shard);
         say(&mut shard, client, "SET {order}:draft only");
         let queue = ["MULTI", "SET {order}:final only", "DEL {order}:draft"];
         assert!(
             queue.map(|line| say(&mut shard, client, line))[1..].iter().all(|s| s == "+QUEUED\r\n")
         );
-        shard.set_memory_max(1);
+        configure(&mut shard, &Setting::MemoryMax(1));
         let said = say(&mut shard, client, "EXEC");
         assert!(said.starts_with("-EXECABORT Transaction discarded because of: OOM "), "{said}");
         assert_eq!(queue.map(|line| say(&mut shard, client, line))[1], REFUSED);
@@ -127,24 +201,22 @@ mod tests {
             say(&mut shard, client, line);
         }
         assert_eq!(say(&mut shard, client, "EXEC"), "*2\r\n$4\r\nonly\r\n:1\r\n");
-        assert_eq!(shard.counters.tally.led(), 0);
+        assert_eq!(shard.around.context.counters.tally.led(), 0);
     }
 
     /// Whoever took it in did not know.
     #[test]
     fn so_it_is_where_a_transaction_was_forwarded_to() {
         let mut shard = leader(Now::default());
-        shard.set_memory_max(1);
+        configure(&mut shard, &Setting::MemoryMax(1));
         let link = shard.accept_link();
-        let serve = |shard: &mut Shard, id, kind, body: &[u8]| {
-            let (slot, source) = (slot_of(b"k"), Source { node: shard.me, shard: 7 });
-            let work = Work { slot, kind, resp3: false, fence: 0, source, until: Moment(9), body };
-            shard.serve(&work, ReplyTo::Link { stream: link, id });
+        let ask = |shard: &mut Shard, id, kind, body: &[u8]| {
+            serve(shard, Address::Link(link, id), &work(b"k", kind, body));
         };
         let [first, second] =
             [&[&b"SET"[..], b"k", b"v"][..], &[b"SET", b"k", b"w"]].map(task::command);
-        serve(&mut shard, 1, RequestKind::Command, &first);
-        serve(
+        ask(&mut shard, 1, RequestKind::Command, &first);
+        ask(
             &mut shard,
             2,
             RequestKind::Unit,
@@ -153,23 +225,23 @@ mod tests {
         let said = said_on_link(&mut shard, link);
         let [Said::Reply(1, one), Said::Reply(2, unit)] = &said[..] else { panic!("{said:?}") };
         assert_eq!((&one[..], &unit[..12]), (&b"+OK\r\n"[..], &b"-EXECABORT T"[..]));
-        assert_eq!(shard.counters.tally.led(), 1);
+        assert_eq!(shard.around.context.counters.tally.led(), 1);
     }
 
     /// `k1` lies in a slot of the first shard, `k` in one of the second.
     #[test]
     fn of_several_slots_each_does_all_or_nothing_and_says_so() {
         let mut shards = pair(Now::default());
-        let client = accept(&mut shards[0]);
+        let client = connect(&mut shards[0]);
         shards[0].received(client, b"SET k 1\r\nMULTI\r\nSET k1 2\r\nDEL k\r\nSET k 3\r\nEXEC\r\n");
         shards[0].turn();
         exchange(&mut shards);
         // The first does not hear of it.
-        shards[1].set_memory_max(1);
+        configure(&mut shards[1], &Setting::MemoryMax(1));
         (0..6).for_each(|_| exchange(&mut shards));
         let said = String::from_utf8_lossy(shards[0].output(client)).into_owned();
         let queued = "+QUEUED\r\n".repeat(3);
         assert_eq!(said, format!("+OK\r\n+OK\r\n{queued}*3\r\n+OK\r\n{REFUSED}{REFUSED}"));
-        assert_eq!(shards.map(|shard| shard.counters.tally.led()), [1, 1]);
+        assert_eq!(shards.map(|shard| shard.around.context.counters.tally.led()), [1, 1]);
     }
 }

@@ -1,5 +1,7 @@
 //! What a connection has sent.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::store::HELD_BYTES_MIN;
@@ -87,7 +89,7 @@ impl Inbox {
         }
     }
 
-    /// The same for a frame of another node, which is trusted: it gets all of its room at once.
+    /// Makes room for a frame of another node, which is trusted: it gets all of its room at once.
     pub(crate) fn expect_frame(&mut self, bytes: usize) {
         // What is long is read into the room that there is: so one condition decides on both.
         self.long = bytes >= HELD_BYTES_MIN;
@@ -132,11 +134,11 @@ impl Inbox {
         }
     }
 
-    /// The same up to the end of the command that lies at `last` among what is unread.
+    /// Consumes everything up to the end of the command that lies at `last` among what is unread.
     #[inline]
-    pub(crate) fn consume_command(&mut self, last: (usize, usize)) {
-        self.last = (self.start + last.0, self.start + last.1);
-        self.consume(last.1);
+    pub(crate) fn consume_command(&mut self, last: Range<usize>) {
+        self.last = (self.start + last.start, self.start + last.end);
+        self.consume(last.end);
     }
 
     /// The command done last, if it is there yet.

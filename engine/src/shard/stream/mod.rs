@@ -1,242 +1,130 @@
-//! The connections of a shard, and what is spoken on each.
+//! Bytes of connections, in and out, whoever is at the other end.
 
 pub(crate) mod inbox;
 pub(crate) mod outbox;
 
-use piccolo_schema::time::Moment;
 use slab::Slab;
-
-use crate::measures::counters::Proto;
-use crate::shard::clients::budget::{Budget, COUNTED_BYTES_MIN, Charge};
-use crate::shard::clients::cork::Corks;
-use crate::shard::clients::session::{Pause, Session};
-use crate::shard::peers::inlink::Inlink;
-use crate::shard::peers::link::Outlink;
-use crate::shard::stream::inbox::Inbox;
-use crate::shard::stream::outbox::Outbox;
 
 /// Names one connection of a shard for ever: its place and how often that was used before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct StreamKey {
-    /// Place in the shard's table; used again once the connection is gone.
+    /// A small number that no other connection of the shard has; used again once it is gone.
     pub index: u32,
     generation: u32,
 }
 
 impl StreamKey {
-    /// Both numbers in one.
-    pub fn packed(self) -> u64 {
-        (u64::from(self.generation) << 32) | u64::from(self.index)
-    }
-}
-
-/// Bytes of an emptied buffer of a client that stay allocated: two pages, what a pipeline of usual
-/// commands needs.
-const CLIENT_BYTES_KEPT: usize = 8 << 10;
-
-/// The same for links, which are few and carry much in each turn.
-const LINK_BYTES_KEPT: usize = 256 << 10;
-
-/// What is spoken on a connection.
-#[derive(Debug)]
-pub(crate) enum Role {
-    Client(Box<Session>),
-    /// Opened by a peer, for its requests.
-    Inlink(Inlink),
-    /// Opened by us, for our requests.
-    Outlink(Outlink),
-}
-
-/// One connection.
-#[derive(Debug)]
-pub(crate) struct Stream {
-    pub(crate) key: StreamKey,
-    pub(crate) inbox: Inbox,
-    pub(crate) outbox: Outbox,
-    pub(crate) role: Role,
-    /// What is kept for a client, if that is much.
-    pub(crate) charge: Option<Charge>,
-    /// Bytes of answers from which its next reply is put together.
-    pub(crate) gathered_bytes: usize,
-    /// Since when its replies wait for those behind them.
-    pub(crate) corked: Option<Moment>,
-    /// In the shard's list of connections to flush.
-    pub(crate) dirty: bool,
-    /// In the shard's list of connections to look at.
-    pub(crate) ready: bool,
-    /// To be closed once everything is sent.
-    pub(crate) closing: bool,
-    /// Its client has read nothing for too long: nothing that it sends is looked at.
-    pub(crate) given_up: Option<Moment>,
-    /// The other side sends nothing more: to be closed once everything is answered.
-    pub(crate) ended: bool,
-}
-
-impl Stream {
-    /// Who is at its other end.
+    /// Who is at the other end.
     #[inline]
-    pub(crate) fn proto(&self) -> Proto {
-        match &self.role {
-            Role::Client(session) if session.native.is_some() => Proto::Native,
-            Role::Client(_) => Proto::Resp,
-            Role::Inlink(_) | Role::Outlink(_) => Proto::Peer,
-        }
+    pub(crate) fn party(self) -> Party {
+        if self.index & 1 == Party::Client as u32 { Party::Client } else { Party::Peer }
     }
 
-    /// Whether more may be kept for it than is worth counting.
     #[inline]
-    fn is_heavy(&self) -> bool {
-        self.outbox.is_heavy() || self.charge.is_some()
-    }
-
-    /// Whether this is a client whose next command is executed as soon as it has come: none waits
-    /// for an answer, and the replies are read.
-    pub(crate) fn is_listened_to(&self) -> bool {
-        matches!(&self.role, Role::Client(session) if session.pause == Pause::No)
-            && !self.outbox.is_full()
+    fn place(self) -> usize {
+        (self.index >> 1) as usize
     }
 }
 
-/// Every connection of a shard.
+/// Who is at the other end of a connection: the lowest bit of its key tells.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Party {
+    Client,
+    Peer,
+}
+
+/// The connections of a shard with one [`Party`].
 #[derive(Debug)]
-pub(crate) struct Streams {
-    slab: Slab<Stream>,
-    pub(crate) budget: Budget,
+pub(crate) struct Streams<T> {
+    party: Party,
+    slab: Slab<Occupant<T>>,
     generation: u32,
     /// With something to send, or to close.
-    pub(crate) dirty: Vec<StreamKey>,
-    /// With replies that wait for those behind them.
-    pub(crate) corks: Corks,
-    /// With something to read.
-    pub(crate) ready: Vec<StreamKey>,
+    dirty: Vec<StreamKey>,
 }
 
-impl Streams {
-    pub(crate) fn new(budget: Budget) -> Self {
-        Self {
-            slab: Slab::new(),
-            budget,
-            generation: 0,
-            dirty: Vec::new(),
-            corks: Corks::new(),
-            ready: Vec::new(),
-        }
+#[derive(Debug)]
+struct Occupant<T> {
+    key: StreamKey,
+    is_dirty: bool,
+    stream: T,
+}
+
+impl<T> Streams<T> {
+    pub(crate) fn new(party: Party) -> Self {
+        Self { party, slab: Slab::new(), generation: 0, dirty: Vec::new() }
     }
 
-    pub(crate) fn open(&mut self, role: Role) -> StreamKey {
+    /// Adds the connection that `make` makes for its key.
+    pub(crate) fn open(&mut self, make: impl FnOnce(StreamKey) -> T) -> StreamKey {
         self.generation = self.generation.wrapping_add(1);
         let entry = self.slab.vacant_entry();
-        let key = StreamKey { index: entry.key() as u32, generation: self.generation };
-        let kept = match role {
-            Role::Client(_) => CLIENT_BYTES_KEPT,
-            Role::Inlink(_) | Role::Outlink(_) => LINK_BYTES_KEPT,
-        };
-        entry.insert(Stream {
-            key,
-            inbox: Inbox::new(kept),
-            outbox: Outbox::new(kept),
-            role,
-            charge: None,
-            gathered_bytes: 0,
-            corked: None,
-            dirty: false,
-            ready: false,
-            closing: false,
-            given_up: None,
-            ended: false,
-        });
+        let index = (entry.key() as u32) << 1 | self.party as u32;
+        let key = StreamKey { index, generation: self.generation };
+        entry.insert(Occupant { key, is_dirty: false, stream: make(key) });
         key
     }
 
-    /// Keys of so many connections.
-    #[cfg(test)]
-    pub(crate) fn keys(count: u32) -> Vec<StreamKey> {
-        (0..count).map(|index| StreamKey { index, generation: 1 }).collect()
-    }
-
-    /// Counts anew what is kept for a client.
-    #[cold]
-    pub(crate) fn count(&mut self, key: StreamKey) {
-        let stream = self.slab.get_mut(key.index as usize);
-        if let Some(stream) = stream.filter(|stream| stream.key == key) {
-            let bytes = stream.kept_bytes();
-            self.budget.charge(&mut stream.charge, bytes);
-        }
-    }
-
-    /// The same for all of them: replies that wait for others are counted only so.
-    pub(crate) fn count_all(&mut self) {
-        for (_, stream) in &mut self.slab {
-            let bytes = stream.kept_bytes();
-            if bytes > 0 || stream.charge.is_some() {
-                self.budget.charge(&mut stream.charge, bytes);
-            }
-        }
-    }
-
-    /// Bytes came from which the next reply to a client is put together.
-    pub(crate) fn gathered(&mut self, key: StreamKey, bytes: usize) {
-        if let Some(stream) = self.get_mut(key) {
-            stream.gathered_bytes += bytes;
-            if stream.gathered_bytes >= COUNTED_BYTES_MIN {
-                self.count(key);
-            }
-        }
-    }
-
-    pub(crate) fn get(&self, key: StreamKey) -> Option<&Stream> {
-        self.slab.get(key.index as usize).filter(|stream| stream.key == key)
-    }
-
-    pub(crate) fn get_mut(&mut self, key: StreamKey) -> Option<&mut Stream> {
-        self.slab.get_mut(key.index as usize).filter(|stream| stream.key == key)
-    }
-
-    pub(crate) fn close(&mut self, key: StreamKey) -> Option<Stream> {
+    pub(crate) fn close(&mut self, key: StreamKey) -> Option<T> {
         self.get(key)?;
-        let mut stream = self.slab.remove(key.index as usize);
-        self.budget.charge(&mut stream.charge, 0);
-        Some(stream)
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Stream> {
-        self.slab.iter().map(|(_, stream)| stream)
-    }
-
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Stream> {
-        self.slab.iter_mut().map(|(_, stream)| stream)
-    }
-
-    pub(crate) fn session(&mut self, key: StreamKey) -> Option<&mut Session> {
-        match &mut self.get_mut(key)?.role {
-            Role::Client(session) => Some(session),
-            Role::Inlink(_) | Role::Outlink(_) => None,
-        }
+        Some(self.slab.remove(key.place()).stream)
     }
 
     #[inline]
-    pub(crate) fn mark_dirty(&mut self, key: StreamKey) {
-        let Some(stream) = self.slab.get_mut(key.index as usize) else { return };
-        if stream.key != key {
-            return;
-        }
-        let heavy = stream.is_heavy();
-        if !stream.dirty {
-            stream.dirty = true;
-            self.dirty.push(key);
-        }
-        if heavy {
-            self.count(key);
-        }
+    pub(crate) fn get(&self, key: StreamKey) -> Option<&T> {
+        self.slab.get(key.place()).filter(|found| found.key == key).map(|found| &found.stream)
     }
 
-    pub(crate) fn mark_ready(&mut self, key: StreamKey) {
-        if let Some(stream) = self.slab.get_mut(key.index as usize)
-            && stream.key == key
-            && !stream.ready
-        {
-            stream.ready = true;
-            self.ready.push(key);
+    #[inline]
+    pub(crate) fn get_mut(&mut self, key: StreamKey) -> Option<&mut T> {
+        let found = self.slab.get_mut(key.place()).filter(|found| found.key == key)?;
+        Some(&mut found.stream)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.slab.iter().map(|(_, found)| &found.stream)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.slab.iter_mut().map(|(_, found)| &mut found.stream)
+    }
+
+    /// Notes that a connection has something to send, or is to be closed, and returns it.
+    #[inline]
+    pub(crate) fn mark_dirty(&mut self, key: StreamKey) -> Option<&mut T> {
+        let found = self.slab.get_mut(key.place()).filter(|found| found.key == key)?;
+        if !found.is_dirty {
+            found.is_dirty = true;
+            self.dirty.push(key);
         }
+        Some(&mut found.stream)
+    }
+
+    /// One that was marked dirty, and itself unless it is gone since.
+    #[inline]
+    pub(crate) fn pop_dirty(&mut self) -> Option<(StreamKey, Option<&mut T>)> {
+        let key = self.dirty.pop()?;
+        let found = self.slab.get_mut(key.place()).filter(|found| found.key == key);
+        let stream = found.map(|found| {
+            found.is_dirty = false;
+            &mut found.stream
+        });
+        Some((key, stream))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_names_one_connection_of_one_party_for_ever() {
+        let [mut clients, mut links] = [Party::Client, Party::Peer].map(Streams::new);
+        let (client, link) = (clients.open(|_| 'c'), links.open(|_| 'l'));
+        assert_eq!([client.party(), link.party()], [Party::Client, Party::Peer]);
+        assert_eq!((clients.get(link), links.get(client)), (None, None));
+        assert_eq!(clients.close(client), Some('c'));
+        let next = clients.open(|_| 'n');
+        assert_eq!((next.index, clients.get(client)), (client.index, None));
     }
 }

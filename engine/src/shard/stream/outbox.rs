@@ -1,11 +1,12 @@
 //! What is to be sent on a connection.
 
 use bytes::Bytes;
-use piccolo_schema::time::Moment;
 
 use crate::resp::{Piece, Reply};
-use crate::shard::clients::session::OUTPUT_BYTES_MAX;
-use crate::shard::peers::link::{LINK_BYTES_MAX, LINK_BYTES_PATIENT, LINK_PATIENCE};
+
+/// Bytes of replies that a client may leave unread before its commands are no longer executed.
+/// Large, since common clients write a whole pipeline before they read.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes to go out: its own, and long values between them that entries hold, too.
 #[derive(Debug, Default)]
@@ -16,26 +17,12 @@ pub(crate) struct Outbox {
     pieces: Vec<Piece>,
     /// Bytes that stay allocated when it is empty.
     kept: usize,
-    /// Of a link: when the other side last took something, or there was nothing for it.
-    pub(crate) moved: Moment,
 }
 
 impl Outbox {
     /// An empty one that keeps so many bytes allocated when it is.
     pub(crate) fn new(kept: usize) -> Self {
         Self { kept, ..Self::default() }
-    }
-
-    /// Adds what `write` has for a link. Returns whether that is stuck: the other side has left
-    /// much unread, and takes nothing.
-    pub(crate) fn write_link(&mut self, now: Moment, write: impl FnOnce(&mut Vec<u8>)) -> bool {
-        if self.unsent_bytes() == 0 {
-            self.moved = now;
-        }
-        write(&mut self.bytes);
-        let unsent = self.unsent_bytes();
-        unsent > LINK_BYTES_MAX
-            || unsent > LINK_BYTES_PATIENT && now.since(self.moved) > LINK_PATIENCE
     }
 
     /// A reply to be written behind all others, in which long values are not copied.
@@ -106,8 +93,6 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     /// Values lie between other replies, and are sent in parts of any length.

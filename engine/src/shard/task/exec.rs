@@ -9,13 +9,15 @@ use std::collections::{BTreeMap, VecDeque};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
+use super::ask::{Ask, command, is_error};
+use super::split::Split;
+use super::sweep::Sweep;
+use super::transaction::{Queued, Watched};
 use super::watch::ask_versions;
-use super::{Ask, Split, Task, command, is_error};
-use crate::command::Place;
 use crate::command::run::OUT_OF_MEMORY;
+use crate::command::{Failure, Place};
 use crate::lender::Lender;
 use crate::resp::{Args, Reply, Span, value};
-use crate::shard::clients::session::{Queued, Watched};
 
 /// A reply that the connection's own shard has made already, with its place in the queue.
 pub(crate) type Local = (usize, Vec<u8>);
@@ -27,7 +29,42 @@ enum Step {
     /// Places in the queue, per slot.
     Units(BTreeMap<Slot, Vec<usize>>),
     /// One command on several slots.
-    Whole(usize, Box<Task>),
+    Whole(usize, Box<Spanning>),
+}
+
+/// A command of a transaction that asks several slots.
+#[derive(Debug)]
+pub(crate) enum Spanning {
+    Split(Split),
+    Sweep(Sweep),
+}
+
+impl Spanning {
+    fn poll(&mut self) -> Vec<Ask<'static>> {
+        match self {
+            Self::Split(split) => split.poll(),
+            Self::Sweep(sweep) => sweep.poll(),
+        }
+    }
+
+    fn take(&mut self, part: u32, answer: &[u8]) {
+        match self {
+            Self::Split(split) => split.take(part, answer),
+            Self::Sweep(sweep) => sweep.take(part, answer),
+        }
+    }
+
+    /// Its reply, once it is done.
+    fn take_reply(&mut self, resp3: bool) -> Option<Vec<u8>> {
+        match self {
+            Self::Split(split) => split.done().then(|| split.take_reply(resp3)),
+            Self::Sweep(sweep) => sweep.done().then(|| {
+                let mut bytes = Vec::new();
+                sweep.write(&mut Reply::new(&mut bytes, resp3));
+                bytes
+            }),
+        }
+    }
 }
 
 /// A transaction under way.
@@ -55,7 +92,7 @@ impl Exec {
         watched: Vec<Watched>,
         local: Vec<Local>,
         resp3: bool,
-        mut whole: impl FnMut(&Queued) -> Option<Task>,
+        mut whole: impl FnMut(&Queued) -> Option<Spanning>,
     ) -> Self {
         let mut replies = vec![Vec::new(); queue.len()];
         let mut steps = VecDeque::new();
@@ -103,14 +140,19 @@ impl Exec {
 
     /// Another turn has begun.
     pub(super) fn begin_turn(&mut self) {
-        if let Some(Step::Whole(_, task)) = &mut self.running {
-            task.begin_turn();
+        if let Some(split) = self.running_split() {
+            split.begin_turn();
         }
     }
 
     /// Whether the next turn has to go on though no answer comes.
     pub(super) fn rests(&mut self) -> bool {
-        if let Some(Step::Whole(_, task)) = &mut self.running { task.rests() } else { false }
+        self.running_split().is_some_and(Split::rests)
+    }
+
+    fn running_split(&mut self) -> Option<&mut Split> {
+        let Some(Step::Whole(_, task)) = &mut self.running else { return None };
+        if let Spanning::Split(split) = &mut **task { Some(split) } else { None }
     }
 
     pub(super) fn done(&self) -> bool {
@@ -118,14 +160,12 @@ impl Exec {
         over && self.running.is_none()
     }
 
-    pub(super) fn poll(&mut self) -> Vec<Ask> {
+    pub(super) fn poll(&mut self) -> Vec<Ask<'static>> {
         loop {
             if let Some(Step::Whole(place, task)) = &mut self.running {
                 let asks = task.poll();
-                if !task.done() {
-                    return asks;
-                }
-                self.replies[*place] = task.take_reply(self.resp3);
+                let Some(reply) = task.take_reply(self.resp3) else { return asks };
+                self.replies[*place] = reply;
                 self.running = None;
             }
             if self.running.is_some() || self.done() {
@@ -146,11 +186,11 @@ impl Exec {
         }
     }
 
-    fn checks(&self) -> Vec<Ask> {
+    fn checks(&self) -> Vec<Ask<'static>> {
         ask_versions(&self.watched)
     }
 
-    fn units(&self, units: &BTreeMap<Slot, Vec<usize>>) -> Vec<Ask> {
+    fn units(&self, units: &BTreeMap<Slot, Vec<usize>>) -> Vec<Ask<'static>> {
         let ask = |(part, (slot, places)): (usize, (&Slot, &Vec<usize>))| {
             let mut body = Vec::new();
             if self.single == Some(*slot) {
@@ -164,7 +204,13 @@ impl Exec {
                 body.extend_from_slice(&self.queue[*place].body);
                 write |= self.queue[*place].command.is_write();
             }
-            Ask { part: part as u32, slot: *slot, kind: RequestKind::Unit, write, body }
+            Ask {
+                part: part as u32,
+                slot: *slot,
+                kind: RequestKind::Unit,
+                write,
+                body: body.into(),
+            }
         };
         units.iter().enumerate().map(ask).collect()
     }
@@ -216,7 +262,7 @@ impl Exec {
 
 /// Whether nothing was done in a slot for want of memory.
 fn is_refused(answer: &[u8]) -> bool {
-    answer.strip_prefix(b"-").is_some_and(|text| text.starts_with(b"EXECABORT"))
+    Failure::of(answer) == Some(Failure::Discarded)
 }
 
 /// The one slot in which everything is, watched keys included.
@@ -239,9 +285,9 @@ pub(crate) fn with_args<R>(queued: &Queued, use_args: impl FnOnce(&Args<'_>) -> 
 }
 
 /// The task of a queued command that is cut per slot, and answered by so many bytes at most.
-pub(crate) fn split_queued(queued: &Queued, bytes_max: usize) -> Option<Task> {
+pub(crate) fn split_queued(queued: &Queued, bytes_max: usize) -> Option<Spanning> {
     let Place::Split(_, merge) = queued.command.place else { return None };
     let lender = Lender::default();
     let split = |args: &Args<'_>| Split::new(queued.command, merge, args, &lender, bytes_max);
-    Some(Task::Split(with_args(queued, split)))
+    Some(Spanning::Split(with_args(queued, split)))
 }

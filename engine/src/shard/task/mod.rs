@@ -3,37 +3,31 @@
 //! A task never waits by itself: it is asked what to ask next ([`Task::poll`]), told each answer
 //! ([`Task::take`]), and writes its reply once it is done.
 
+mod ask;
 mod cursor;
 mod exec;
 mod one;
 mod shards;
 mod split;
 mod sweep;
+mod transaction;
 mod watch;
 
+pub(crate) use ask::Ask;
+#[cfg(test)]
+pub(crate) use ask::command;
 pub(crate) use cursor::Cursor;
-pub(crate) use exec::{Exec, Local, split_queued, with_args};
+pub(crate) use exec::{Exec, Local, Spanning, split_queued, with_args};
 pub(crate) use one::{One, Question};
 pub(crate) use shards::{Form, Shards};
 pub(crate) use split::Split;
-pub(crate) use sweep::{Scan, Slots, Sweep, SweepKind};
+pub(crate) use sweep::{Scan, Sweep, SweepKind};
+pub(crate) use transaction::{
+    Queued, TRANSACTION_BYTES_MAX, Transaction, WATCHED_BYTES, WatchList, Watched,
+};
 pub(crate) use watch::Watch;
 
-use piccolo_schema::ids::Slot;
-use piccolo_schema::link::RequestKind;
-
 use crate::resp::Reply;
-
-/// Something to ask of a slot.
-#[derive(Debug)]
-pub(crate) struct Ask {
-    /// The task's own number for it; comes back with the answer.
-    pub(crate) part: u32,
-    pub(crate) slot: Slot,
-    pub(crate) kind: RequestKind,
-    pub(crate) write: bool,
-    pub(crate) body: Vec<u8>,
-}
 
 /// A reply in the making.
 #[derive(Debug)]
@@ -48,7 +42,7 @@ pub(crate) enum Task {
 
 impl Task {
     /// What to ask now. Empty while answers are out.
-    pub(crate) fn poll(&mut self) -> Vec<Ask> {
+    pub(crate) fn poll(&mut self) -> Vec<Ask<'static>> {
         match self {
             Self::Split(split) => split.poll(),
             Self::Sweep(sweep) => sweep.poll(),
@@ -127,23 +121,4 @@ impl Task {
         }
         bytes
     }
-}
-
-/// Writes a command in RESP.
-pub(crate) fn write_command<'a>(to: &mut Vec<u8>, args: impl ExactSizeIterator<Item = &'a [u8]>) {
-    let mut reply = Reply::new(to, false);
-    reply.array(args.len());
-    args.for_each(|arg| reply.bulk(arg));
-}
-
-/// A command in RESP.
-pub(crate) fn command(args: &[&[u8]]) -> Vec<u8> {
-    let mut body = Vec::new();
-    write_command(&mut body, args.iter().copied());
-    body
-}
-
-/// Whether an answer is an error.
-pub(crate) fn is_error(answer: &[u8]) -> bool {
-    answer.first() == Some(&b'-')
 }

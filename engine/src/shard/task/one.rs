@@ -3,7 +3,7 @@
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
-use super::{Ask, command, is_error};
+use super::ask::{Ask, command, is_error};
 use crate::resp::{Reply, value};
 
 /// What is asked.
@@ -20,7 +20,7 @@ pub(crate) enum Question {
 pub(crate) struct One {
     question: Question,
     slot: Slot,
-    ask: Option<Ask>,
+    ask: Option<Ask<'static>>,
     done: bool,
     /// The answer, if it is not keys; an error if it is one.
     answer: Vec<u8>,
@@ -50,10 +50,10 @@ impl One {
             }
         };
         let (slot, kind) = (self.slot, RequestKind::Sweep);
-        self.ask = Some(Ask { part: 0, slot, kind, write: false, body });
+        self.ask = Some(Ask { part: 0, slot, kind, write: false, body: body.into() });
     }
 
-    pub(super) fn poll(&mut self) -> Vec<Ask> {
+    pub(super) fn poll(&mut self) -> Vec<Ask<'static>> {
         self.ask.take().into_iter().collect()
     }
 

@@ -9,8 +9,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::RequestKind;
 
-use super::{Ask, is_error};
-use crate::command::{Command, Merge};
+use super::ask::{Ask, is_error};
+use crate::command::{Command, Failure, Merge};
 use crate::lender::Lender;
 use crate::resp::{Args, OwnedArgs, Reply, value};
 
@@ -112,7 +112,7 @@ impl Split {
         rests && !std::mem::replace(&mut self.rests, true)
     }
 
-    pub(super) fn poll(&mut self) -> Vec<Ask> {
+    pub(super) fn poll(&mut self) -> Vec<Ask<'static>> {
         self.cut();
         let mut asks = Vec::new();
         while self.args.is_none() && self.left > 0 && self.out < TURN_KEYS && self.has_more_to_ask()
@@ -151,7 +151,7 @@ impl Split {
     }
 
     /// What to ask of the next slot.
-    fn ask(&mut self) -> Ask {
+    fn ask(&mut self) -> Ask<'static> {
         let step = usize::from(self.command.keys.step.max(1));
         let Part { slot, keys, words, .. } = &mut self.parts[self.asked];
         let mut body = Vec::with_capacity(words.len() + 64);
@@ -162,7 +162,7 @@ impl Split {
         let (part, slot, write) = (self.asked as u32, *slot, self.command.is_write());
         (self.left, self.out) = (self.left.saturating_sub(*keys), self.out + *keys);
         (self.asked, self.missing) = (self.asked + 1, self.missing + 1);
-        Ask { part, slot, kind: RequestKind::Command, write, body }
+        Ask { part, slot, kind: RequestKind::Command, write, body: body.into() }
     }
 
     pub(super) fn take(&mut self, part: u32, answer: &[u8]) {
@@ -170,7 +170,7 @@ impl Split {
         self.out -= self.parts[part as usize].keys;
         if is_error(answer) {
             // An unknown outcome says more than a refusal.
-            if self.error.is_none() || answer.starts_with(b"-UNKNOWN") {
+            if self.error.is_none() || Failure::of(answer) == Some(Failure::Unknown) {
                 self.error = Some(answer.to_vec());
             }
             return;
@@ -255,7 +255,7 @@ mod tests {
     use crate::resp::parse::{Limits, Parser};
     use crate::shard::clients::session::Door;
     use crate::shard::task;
-    use crate::shard::testing::leader;
+    use crate::shard::testing::{leader, lookups};
 
     /// A shard that has no turn for a while would have all of it in the next one.
     #[test]
@@ -355,14 +355,17 @@ mod tests {
             let mut turns = 0;
             while shard.output(clients[0]).is_empty() {
                 shard.received(clients[1], b"PING\r\n");
-                let asked = shard.counters.lookups.hits + shard.counters.lookups.misses;
+                let asked = lookups(&shard);
                 shard.turn();
-                let asked = shard.counters.lookups.hits + shard.counters.lookups.misses - asked;
+                let asked = lookups(&shard) - asked;
                 assert!(asked < 5_000, "{asked} keys in a turn");
                 assert_eq!(shard.output(clients[1]), b"+PONG\r\n");
                 shard.sent(clients[1], 7);
                 let done = !shard.output(clients[0]).is_empty();
-                assert!(done || shard.deadline() <= shard.now.moment, "it goes on at once");
+                assert!(
+                    done || shard.deadline() <= shard.around.context.now.moment,
+                    "it goes on at once"
+                );
                 turns += 1;
             }
             assert!(turns > 20, "{turns} turns");

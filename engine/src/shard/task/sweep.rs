@@ -9,9 +9,11 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_AIM;
 use piccolo_schema::link::RequestKind;
 
+use super::ask::{Ask, command, is_error};
 use super::cursor::Cursor;
-use super::{Ask, command, is_error};
+use crate::resp::number::parse_u64;
 use crate::resp::{Reply, value};
+use crate::slot_set::SlotSet;
 
 /// Slots asked at once at most.
 const WINDOW_SLOTS: u16 = 256;
@@ -48,30 +50,12 @@ pub(crate) struct Scan {
     pub(crate) short: bool,
 }
 
-/// A set of slots.
-#[derive(Clone, Debug)]
-pub(crate) struct Slots(Box<[u64; Slot::COUNT as usize / 64]>);
-
-impl Slots {
-    pub(crate) fn those(matches: impl Fn(Slot) -> bool) -> Self {
-        let mut bits = Box::new([0; Slot::COUNT as usize / 64]);
-        for slot in Slot::all().filter(|slot| matches(*slot)) {
-            bits[slot.index() / 64] |= 1 << (slot.index() % 64);
-        }
-        Self(bits)
-    }
-
-    fn contains(&self, slot: Slot) -> bool {
-        self.0[slot.index() / 64] >> (slot.index() % 64) & 1 == 1
-    }
-}
-
 /// A question to every slot.
 #[derive(Debug)]
 pub(crate) struct Sweep {
     kind: SweepKind,
     /// Which slots are asked; `None`: all.
-    only: Option<Slots>,
+    only: Option<SlotSet>,
     /// The next slot to ask; `Slot::COUNT` when all have been.
     next: u16,
     asked: u16,
@@ -88,7 +72,7 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    pub(crate) fn new(kind: SweepKind, only: Option<Slots>) -> Self {
+    pub(crate) fn new(kind: SweepKind, only: Option<SlotSet>) -> Self {
         let next = if let SweepKind::Scan(scan) = &kind { scan.from.slot } else { 0 };
         Self {
             kind,
@@ -114,7 +98,7 @@ impl Sweep {
         self.missing == 0 && (self.finished || self.error.is_some())
     }
 
-    pub(super) fn poll(&mut self) -> Vec<Ask> {
+    pub(super) fn poll(&mut self) -> Vec<Ask<'static>> {
         if self.missing > 0 || self.done() {
             return Vec::new();
         }
@@ -127,7 +111,7 @@ impl Sweep {
             self.finished = true;
             return Vec::new();
         }
-        let asks: Vec<Ask> = (0..window).filter_map(|_| self.ask_next()).collect();
+        let asks: Vec<Ask<'static>> = (0..window).filter_map(|_| self.ask_next()).collect();
         self.missing = asks.len();
         if asks.is_empty() {
             // The last slots were none of those to ask.
@@ -144,7 +128,7 @@ impl Sweep {
         }
     }
 
-    fn ask_next(&mut self) -> Option<Ask> {
+    fn ask_next(&mut self) -> Option<Ask<'static>> {
         let slot = loop {
             let number = match self.kind {
                 // From a random slot on, round the ring.
@@ -161,7 +145,13 @@ impl Sweep {
         let body = self.body(number);
         self.asked += 1;
         let write = matches!(self.kind, SweepKind::FlushAll);
-        Some(Ask { part: u32::from(number), slot, kind: RequestKind::Sweep, write, body })
+        Some(Ask {
+            part: u32::from(number),
+            slot,
+            kind: RequestKind::Sweep,
+            write,
+            body: body.into(),
+        })
     }
 
     fn body(&self, number: u16) -> Vec<u8> {
@@ -259,10 +249,6 @@ impl Sweep {
     }
 }
 
-fn parse_u64(text: &[u8]) -> Option<u64> {
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -274,9 +260,9 @@ mod tests {
     use super::*;
     use crate::shard::Shard;
     use crate::shard::clients::session::Door;
-    use crate::shard::control::{Control, Members};
     use crate::shard::stream::StreamKey;
     use crate::shard::testing::leader;
+    use crate::shard::{Control, Members};
 
     fn ask(shard: &mut Shard, client: StreamKey, words: &[&[u8]]) -> Vec<u8> {
         shard.received(client, &command(words));

@@ -3,18 +3,18 @@
 use piccolo_schema::ids::Version;
 use piccolo_schema::link::RequestKind;
 
-use super::{Ask, command, is_error};
+use super::ask::{Ask, command, is_error};
+use super::transaction::Watched;
 use crate::resp::{Reply, value};
-use crate::shard::clients::session::Watched;
 
 /// What to ask to learn the versions that keys have now.
-pub(super) fn ask_versions(keys: &[Watched]) -> Vec<Ask> {
+pub(super) fn ask_versions(keys: &[Watched]) -> Vec<Ask<'static>> {
     let ask = |(part, watched): (usize, &Watched)| Ask {
         part: part as u32,
         slot: watched.slot,
         kind: RequestKind::Sweep,
         write: false,
-        body: command(&[b"VERSION", &watched.key]),
+        body: command(&[b"VERSION", &watched.key]).into(),
     };
     keys.iter().enumerate().map(ask).collect()
 }
@@ -33,7 +33,7 @@ impl Watch {
         Self { missing: keys.len(), keys, asked: false, error: None }
     }
 
-    pub(super) fn poll(&mut self) -> Vec<Ask> {
+    pub(super) fn poll(&mut self) -> Vec<Ask<'static>> {
         if std::mem::replace(&mut self.asked, true) {
             return Vec::new();
         }

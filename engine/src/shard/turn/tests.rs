@@ -3,9 +3,8 @@ use std::time::Duration;
 use piccolo_schema::time::Now;
 use proptest::prelude::*;
 
-use crate::shard::clients::session::Door;
 use crate::shard::stream::StreamKey;
-use crate::shard::testing::{Second, exchange, leader, pair};
+use crate::shard::testing::{Second, connect, exchange, leader, pair};
 use crate::shard::{Shard, task};
 
 /// Keys of both shards, so few that commands meet at the same.
@@ -51,7 +50,7 @@ proptest! {
         let mut one = leader(now);
         let mut shards = pair(now);
         let clients = [&mut one, &mut shards[0]]
-            .map(|shard| shard.accept_client(([127, 0, 0, 1], 9).into(), Door::Client));
+            .map(connect);
         let (mut wanted, mut told, mut rest) = (Vec::new(), Vec::new(), &stream[..]);
         one.received(clients[0], rest);
         for (bytes, way) in turns {
@@ -88,7 +87,7 @@ proptest! {
 #[test]
 fn what_a_sibling_writes_is_known_at_once_and_asks_nobody() {
     let mut shards = pair(Now::default());
-    let client = shards[0].accept_client(([127, 0, 0, 1], 9).into(), Door::Client);
+    let client = connect(&mut shards[0]);
     let commands: Vec<u8> = (0..100)
         .flat_map(|key| task::command(&[b"SET", format!("{key}").as_bytes(), b"7"]))
         .collect();
@@ -97,7 +96,8 @@ fn what_a_sibling_writes_is_known_at_once_and_asks_nobody() {
     first.turn_beside(&mut Second::new(second));
     assert_eq!(first.output(client), b"+OK\r\n".repeat(100));
     assert!(first.take_outbound(1).is_none());
-    let keys: Vec<u64> = first.shared.iter().map(|shared| shared.keys.get()).collect();
+    let keys: Vec<u64> =
+        first.around.context.shared.iter().map(|shared| shared.keys.get()).collect();
     assert!(keys[1] > 0 && keys.iter().sum::<u64>() == 100, "{keys:?}");
 }
 
@@ -105,8 +105,8 @@ fn what_a_sibling_writes_is_known_at_once_and_asks_nobody() {
 #[test]
 fn few_commands_are_read_behind_one_that_waits() {
     let mut shard = leader(Now::default());
-    let client = shard.accept_client(([127, 0, 0, 1], 9).into(), Door::Client);
-    let ahead = |shard: &mut Shard| shard.streams.session(client).unwrap().ahead;
+    let client = connect(&mut shard);
+    let ahead = |shard: &mut Shard| shard.clients.connections.session(client).unwrap().ahead;
     let (waits, plain) = (task::command(&[b"MGET", b"a", b"b"]), task::command(&[b"GET", b"a"]));
     assert_eq!(ahead(&mut shard), 128);
     shard.received(client, &waits.repeat(10));

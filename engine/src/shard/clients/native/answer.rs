@@ -2,11 +2,12 @@
 
 use piccolo_schema::kv::{Answer, Entry, Reason, Refusal, Value};
 
+use crate::command::Failure;
 use crate::resp::value;
 
 /// What a reply is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Form {
+pub(super) enum AnswerKind {
     Entry,
     Written,
     Number,
@@ -15,7 +16,7 @@ pub(super) enum Form {
 
 /// The answer that `reply` gives. What is no such reply comes from a node of another build, or
 /// from a fault of ours.
-pub(super) fn answer(form: Form, reply: &[u8]) -> Answer<'_> {
+pub(super) fn answer(form: AnswerKind, reply: &[u8]) -> Answer<'_> {
     match reply.first() {
         Some(b'-') => error(reply),
         Some(b'$' | b'_') => Answer::Absent,
@@ -26,17 +27,18 @@ pub(super) fn answer(form: Form, reply: &[u8]) -> Answer<'_> {
         _ => read(form, reply).unwrap_or(UNREADABLE),
     }
 }
-
 const UNREADABLE: Answer<'static> =
     Answer::Unknown("the node that leads this key gave an answer that this one cannot read");
 
-fn read(form: Form, reply: &[u8]) -> Option<Answer<'_>> {
+fn read(form: AnswerKind, reply: &[u8]) -> Option<Answer<'_>> {
     let mut items = value::array_items(reply)?;
     let mut integer = || value::integer(items.next()?);
     Some(match form {
-        Form::Written => Answer::Written { version: integer()? as u64, created: integer()? == 1 },
-        Form::Number => Answer::Number { value: integer()?, version: integer()? as u64 },
-        Form::Entry => {
+        AnswerKind::Written => {
+            Answer::Written { version: integer()? as u64, created: integer()? == 1 }
+        }
+        AnswerKind::Number => Answer::Number { value: integer()?, version: integer()? as u64 },
+        AnswerKind::Entry => {
             let (version, expires_at_ms) = (integer()? as u64, integer()? as u64);
             let meta = value::bulk(items.next()?)?;
             let value_bytes = u32::try_from(value::integer(items.next()?)?).ok()?;
@@ -44,7 +46,7 @@ fn read(form: Form, reply: &[u8]) -> Option<Answer<'_>> {
             let value = if is_null(value) { None } else { Some(Value::Here(value::bulk(value)?)) };
             Answer::Entry(Entry { version, expires_at_ms, meta, value_bytes, value })
         }
-        Form::Page => {
+        AnswerKind::Page => {
             let cursor = std::str::from_utf8(value::bulk(items.next()?)?).ok()?.parse().ok()?;
             let keys = value::array_items(items.next()?)?;
             Answer::Page { cursor, keys: keys.map(value::bulk).collect::<Option<_>>()? }
@@ -56,42 +58,46 @@ fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"$-1\r\n" | b"_\r\n")
 }
 
-/// Errors of the shard, by their first words.
+/// An error of the shard, as this door tells it.
 fn error(reply: &[u8]) -> Answer<'_> {
     let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
     let text = text.and_then(|text| std::str::from_utf8(text).ok()).unwrap_or("unreadable");
-    let reason = match text.split(' ').next() {
-        Some("UNKNOWN") => return Answer::Unknown(text),
-        Some("CLUSTERDOWN") => Reason::NotServed,
-        Some("BUSY") => Reason::Busy,
-        Some("OOM") => Reason::OutOfMemory,
-        _ if text.contains("not an integer") => Reason::WrongType,
-        _ if text.contains("overflow") || text.contains("maximum allowed size") => Reason::TooLarge,
-        _ => Reason::Malformed,
+    let reason = match Failure::of(reply) {
+        Some(Failure::Unknown) => return Answer::Unknown(text),
+        Some(Failure::NotServed) => Reason::NotServed,
+        Some(Failure::Busy) => Reason::Busy,
+        Some(Failure::OutOfMemory) => Reason::OutOfMemory,
+        Some(Failure::NotAnInteger) => Reason::WrongType,
+        Some(Failure::TooLarge) => Reason::TooLarge,
+        Some(Failure::Discarded | Failure::Other) | None => Reason::Malformed,
     };
     Answer::Refused(Refusal { reason, detail: text })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::command::native::write_command;
-    use crate::shard::mesh::refusals;
     use piccolo_schema::ids::Slot;
     use piccolo_schema::kv::Op;
     use proptest::prelude::*;
 
+    use super::*;
+    use crate::command::native::write_command;
+
+    use crate::shard::mesh::error::ClusterError;
+
     #[test]
     fn errors_of_the_shard_keep_their_meaning() {
-        let reason = |text: &str| match answer(Form::Entry, format!("-{text}\r\n").as_bytes()) {
+        let reason = |text: &str| match answer(AnswerKind::Entry, format!("-{text}\r\n").as_bytes())
+        {
             Answer::Refused(refusal) => Some(refusal.reason),
             Answer::Unknown(_) => None,
             other => panic!("{other:?}"),
         };
-        assert_eq!(reason(refusals::UNKNOWN), None);
-        assert_eq!(reason(refusals::READ_LOST), Some(Reason::NotServed));
-        assert_eq!(reason(&refusals::not_served(Slot::default())), Some(Reason::NotServed));
-        assert_eq!(reason(refusals::BUSY), Some(Reason::Busy));
+        let reason_of = |error: ClusterError| reason(&error.to_string());
+        assert_eq!(reason_of(ClusterError::Unknown), None);
+        assert_eq!(reason_of(ClusterError::ReadLost), Some(Reason::NotServed));
+        assert_eq!(reason_of(ClusterError::NotServed(Slot::default())), Some(Reason::NotServed));
+        assert_eq!(reason_of(ClusterError::Busy), Some(Reason::Busy));
         assert_eq!(reason(crate::command::run::OUT_OF_MEMORY), Some(Reason::OutOfMemory));
         let integer = "ERR value is not an integer or out of range";
         assert_eq!(reason(integer), Some(Reason::WrongType));
@@ -107,13 +113,14 @@ mod tests {
                 prop::sample::select(&b"+-:$*_0123456789\r\na"[..]), 0..40,
             ),
         ) {
-            for form in [Form::Entry, Form::Written, Form::Number, Form::Page] {
+            use AnswerKind::{Entry, Number, Page, Written};
+            for form in [Entry, Written, Number, Page] {
                 drop(answer(form, &reply));
             }
             // Neither is a command a reply.
             let mut body = Vec::new();
             write_command(&reply, &Op::Append(&reply), b"", &mut body);
-            prop_assert!(matches!(answer(Form::Entry, &body), Answer::Unknown(_)));
+            prop_assert!(matches!(answer(AnswerKind::Entry, &body), Answer::Unknown(_)));
         }
     }
 }

@@ -3,15 +3,19 @@
 use std::sync::LazyLock;
 
 use piccolo_schema::key_slot::slot_of;
-use piccolo_schema::kv::{self, Answer, Entry, GetKind, Reply, Request, Value};
+use piccolo_schema::kv;
+use piccolo_schema::kv::{Answer, Entry, GetKind, Request, Value};
 
-use super::session::number_of;
-use crate::shard::Shard;
-use crate::shard::stream::{Role, Stream, StreamKey};
-use crate::store::{self, prefetch};
+use super::state::number_of;
+use crate::shard::clients::Clients;
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
+use crate::shard::stream::StreamKey;
+use crate::store;
 
 /// The name of the command by which a GET is counted, and which it is if it has to travel.
 const NAME: &str = "n.get";
+
 static NUMBER: LazyLock<u8> = LazyLock::new(|| number_of(NAME));
 
 /// Bytes of a frame from which on it has several requests, or a long value. Looking ahead costs
@@ -22,65 +26,47 @@ const SEVERAL_BYTES: usize = 256;
 /// when the last is fetched.
 const AHEAD_MAX: usize = 128;
 
-impl Shard {
-    /// Asks the processor for what the requests of a frame need, from the one at index `first` on.
-    pub(super) fn look_ahead(&mut self, frame: &[u8], first: u32) {
-        if frame.len() < SEVERAL_BYTES {
-            return;
-        }
-        let mut keys = std::mem::take(&mut self.kept.expected);
-        kv::read_keys(frame, first, |key| {
-            let slot = slot_of(key);
-            if self.shard_of(slot) == self.index {
-                let place = self.place(slot);
-                prefetch(&self.seats[place]);
-                keys.push((place, self.hasher.hash(key)));
-            }
-            keys.len() < AHEAD_MAX
-        });
-        self.fetch(keys.iter().copied());
-        keys.clear();
-        self.kept.expected = keys;
-    }
-
+impl Clients {
     /// Answers a GET if nothing is waited for before it, its slot needs no more care, and what
     /// there is has not ended. Returns false if it has to go the way of other requests.
     pub(super) fn get_here(
         &mut self,
+        slots: &mut Slots,
+        context: &mut Context,
         key: StreamKey,
         request: &Request<'_>,
         kind: GetKind,
     ) -> bool {
-        let slot = slot_of(request.key);
-        if self.shard_of(slot) != self.index {
-            return false;
-        }
-        let place = self.place(slot);
-        let Some(stream) = self.streams.get_mut(key) else { return false };
-        let Stream { outbox, role: Role::Client(session), .. } = stream else { return false };
-        let Some(native) = &mut session.native else { return false };
-        let seat = &mut self.seats[place];
-        if !session.pending.is_empty() || !seat.is_plain(false, self.now, &self.members) {
-            return false;
-        }
-        let hash = self.hasher.hash(request.key);
-        if self.eviction.policy.counts_uses() {
+        let session = self.connections.session(key).filter(|session| session.replies.is_empty());
+        let place = slots.plain_place(context, slot_of(request.key), false);
+        let (Some(session), Some(place)) = (session, place) else { return false };
+        let seat = &mut slots.seats[place];
+        let hash = context.hasher.hash(request.key);
+        if context.memory.policy.counts_uses() {
             seat.table.change_uncounted(|table| table.count_use(hash, request.key));
         }
         let entry = seat.table.get(hash, request.key);
         let answer = match entry {
             None => Answer::Absent,
-            Some(entry) if entry.expires.is_some_and(|at| at <= self.now.wall) => return false,
+            Some(entry) if entry.expires.is_some_and(|at| at <= context.now.wall) => return false,
             Some(entry) => Answer::Entry(told(&entry, kind)),
         };
-        let lookups = &mut self.counters.lookups;
+        let lookups = &mut context.counters.lookups;
         *if entry.is_some() { &mut lookups.hits } else { &mut lookups.misses } += 1;
-        self.counters.calls.count_ok(*NUMBER);
+        context.counters.calls.count_ok(*NUMBER);
         session.last_command = NAME;
-        native.batch.push(&Reply { id: request.id, answer }, &mut outbox.bytes);
-        self.list_native(key);
+        self.say_at_once(key, request.id, answer);
         true
     }
+}
+
+/// Asks the processor for what the requests of a frame need, from the one at index `first` on.
+pub(super) fn look_ahead(slots: &mut Slots, context: &Context, frame: &[u8], first: u32) {
+    if frame.len() < SEVERAL_BYTES {
+        return;
+    }
+    kv::read_keys(frame, first, |key| slots.expect_key(context, key) < AHEAD_MAX);
+    slots.prefetch_expected();
 }
 
 fn told<'a>(entry: &store::Entry<'a>, kind: GetKind) -> Entry<'a> {
@@ -104,15 +90,24 @@ mod tests {
     use piccolo_schema::time::{Now, UnixMillis};
 
     use super::*;
-    use crate::shard::clients::native::answer::Form;
-    use crate::shard::clients::session::Door;
-    use crate::shard::testing::leader;
+    use crate::shard::Shard;
+    use crate::shard::clients::native::answer::AnswerKind;
+    use crate::shard::testing::{connect, leader};
 
     fn told(shard: &mut Shard, client: StreamKey) -> Vec<u8> {
-        shard.write_natives();
+        shard.clients.write_natives();
         let output = shard.output(client).to_vec();
         shard.sent(client, output.len());
         output
+    }
+
+    fn take_keyed(
+        shard: &mut Shard,
+        client: StreamKey,
+        request: &Request<'_>,
+        form: AnswerKind,
+    ) -> bool {
+        shard.clients.take_keyed(&mut shard.slots, &mut shard.around, client, request, b"", form)
     }
 
     /// The command that a GET becomes where it has to travel is the oracle.
@@ -120,7 +115,7 @@ mod tests {
     fn a_get_answered_here_says_what_the_command_says() {
         let at = |wall| Now { wall: UnixMillis(wall), ..Now::default() };
         let mut shard = leader(at(1_000));
-        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
+        let client = connect(&mut shard);
         let mut said = PREFACE.to_vec();
         kv::write_hello(
             &Hello { protocol: PROTOCOL, features: 0, name: "c", password: b"" },
@@ -142,7 +137,7 @@ mod tests {
                 meta: key.as_bytes(),
             };
             let request = Request { id: 0, key: key.as_bytes(), op: Op::Set(set) };
-            assert!(shard.take_keyed(client, &request, b"", Form::Written));
+            assert!(take_keyed(&mut shard, client, &request, AnswerKind::Written));
         }
         told(&mut shard, client);
         for (wall, ended) in [(1_049, false), (1_050, true)] {
@@ -150,9 +145,10 @@ mod tests {
             for key in ["a", "b", "c", "d"] {
                 for kind in [GetKind::Whole, GetKind::Head, GetKind::UpTo(0), GetKind::UpTo(1)] {
                     let request = Request { id: 7, key: key.as_bytes(), op: Op::Get(kind) };
-                    let here = shard.get_here(client, &request, kind);
+                    let Shard { clients, slots, around, .. } = &mut shard;
+                    let here = clients.get_here(slots, &mut around.context, client, &request, kind);
                     let first = told(&mut shard, client);
-                    assert!(shard.take_keyed(client, &request, b"", Form::Entry));
+                    assert!(take_keyed(&mut shard, client, &request, AnswerKind::Entry));
                     let second = told(&mut shard, client);
                     // What has ended is deleted by the first command that meets it.
                     let left = !(ended && key == "b" && matches!(kind, GetKind::Whole));

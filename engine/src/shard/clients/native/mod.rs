@@ -4,9 +4,9 @@
 //! put back into the native form here.
 
 mod answer;
+mod frames;
 mod get;
-
+mod replies;
+mod requests;
 mod scan;
-mod session;
-
-pub(super) use session::Native;
+pub(super) mod state;

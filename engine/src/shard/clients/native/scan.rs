@@ -2,28 +2,37 @@
 
 use piccolo_schema::kv::Scan;
 
-use super::answer::Form;
-use super::session::Owed;
-use crate::shard::Shard;
+use super::answer::AnswerKind;
+use super::state::Owed;
+use crate::shard::clients::Clients;
+use crate::shard::clients::sweeps::scan_page;
+use crate::shard::context::Context;
 use crate::shard::stream::StreamKey;
-use crate::shard::task::{self, Task};
+use crate::shard::task;
+use crate::shard::task::Task;
 
 /// Keys that a page has about, unless the client says otherwise, and at most.
 const PAGE_KEYS: (usize, usize) = (100, 10_000);
 
-impl Shard {
+impl Clients {
     /// Begins a scan; false if it has to wait.
-    pub(super) fn take_scan(&mut self, key: StreamKey, id: u64, scan: &Scan<'_>) -> bool {
+    pub(super) fn take_scan(
+        &mut self,
+        context: &mut Context,
+        key: StreamKey,
+        id: u64,
+        scan: &Scan<'_>,
+    ) -> bool {
         let count = if scan.count == 0 { PAGE_KEYS.0 } else { scan.count as usize };
         let pattern =
             if scan.pattern.is_empty() { glob_of(scan.prefix) } else { scan.pattern.to_vec() };
         let filter = if pattern.is_empty() { vec![] } else { vec![b"MATCH".to_vec(), pattern] };
-        let kind = self.scan(scan.cursor, count.min(PAGE_KEYS.1), filter);
-        let begun = self.begin_task(key, || Task::Sweep(task::Sweep::new(kind, None)));
+        let kind = scan_page(context, scan.cursor, count.min(PAGE_KEYS.1), filter);
+        let begun = self.begin_task(context, key, || Task::Sweep(task::Sweep::new(kind, None)));
         if begun {
-            self.owe(key, id, Owed::Answer(Form::Page));
+            self.owe(key, id, Owed::Answer(AnswerKind::Page));
         }
-        if let Some(session) = self.streams.session(key) {
+        if let Some(session) = self.connections.session(key) {
             session.last_command = "scan";
         }
         begun
@@ -47,9 +56,10 @@ fn glob_of(prefix: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::command::glob;
-    use proptest::prelude::*;
 
     proptest! {
         #[test]

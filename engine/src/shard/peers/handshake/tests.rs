@@ -1,12 +1,17 @@
 use std::sync::Arc;
 
+use piccolo_gossip::Keys;
+use piccolo_ring::group::Lane;
 use piccolo_schema::arena::Arena;
-use piccolo_schema::ids::ClusterId;
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::link;
 use piccolo_schema::link::Item;
 use piccolo_schema::time::{Moment, Now};
 
-use super::*;
-use crate::shard::control::{Action, Control, Members, PeerView};
+use crate::shard::Shard;
+use crate::shard::context::control::{Action, Control};
+use crate::shard::context::members::{Members, PeerView};
+use crate::shard::stream::StreamKey;
 use crate::shard::testing::alone;
 
 const ONE: &str = "00112233445566778899aabbccddeeff";
@@ -86,7 +91,7 @@ fn open(opener: Option<&str>, host: Option<&str>) -> (bool, Vec<String>) {
     let (key, inlink) = (connecting(&mut a)[0], b.accept_link());
     drop(connecting(&mut b));
     talk(&mut a, key, &mut b, inlink);
-    let open = a.open_link(HOST, Lane::Ordinary).is_some();
+    let open = a.around.peers.link(HOST, Lane::Ordinary).is_some();
     (open, warnings([&mut a, &mut b]))
 }
 
@@ -120,8 +125,8 @@ fn links_to_a_node_without_a_cluster_are_refused_without_alarm() {
     let (mut a, mut b) = (shard(OPENER, HOST, None), alone(NodeId(3), now()));
     let (key, inlink) = (connecting(&mut a)[0], b.accept_link());
     talk(&mut a, key, &mut b, inlink);
-    assert!(a.open_link(HOST, Lane::Ordinary).is_none());
-    assert_eq!(b.counters.link_faults, 1, "it is counted");
+    assert!(a.around.peers.link(HOST, Lane::Ordinary).is_none());
+    assert_eq!(b.around.context.counters.link_faults, 1, "it is counted");
     assert_eq!(warnings([&mut a, &mut b]), Vec::<String>::new());
 }
 
@@ -132,7 +137,7 @@ fn links_to_a_node_of_another_cluster_are_told_on_both_sides() {
     b.control(Control::Enter { cluster: ClusterId(8 << 96), create: false });
     let (key, inlink) = (connecting(&mut a)[0], b.accept_link());
     talk(&mut a, key, &mut b, inlink);
-    assert!(a.open_link(HOST, Lane::Ordinary).is_none());
+    assert!(a.around.peers.link(HOST, Lane::Ordinary).is_none());
     let warned = warnings([&mut a, &mut b]);
     assert_eq!(warned.len(), 2, "{warned:?}");
     assert!(warned.iter().all(|text| text.contains("this is 00000008, not")), "{warned:?}");
@@ -144,7 +149,7 @@ fn a_handshake_said_again_opens_nothing() {
     let (mut a, mut b) = (shard(OPENER, HOST, Some(ONE)), shard(HOST, OPENER, Some(ONE)));
     let (key, inlink) = (connecting(&mut a)[0], b.accept_link());
     let said = talk(&mut a, key, &mut b, inlink);
-    assert!(a.open_link(HOST, Lane::Ordinary).is_some());
+    assert!(a.around.peers.link(HOST, Lane::Ordinary).is_some());
     let again = b.accept_link();
     for (_, frame) in said.iter().filter(|(by, _)| *by == OPENER) {
         b.received(again, frame);
@@ -171,7 +176,10 @@ fn who_was_challenged_has_to_prove_first() {
     let inlink = b.accept_link();
     let mut a = shard(OPENER, HOST, Some(ONE));
     let mut hello = Vec::new();
-    link::write_hello(&a.link_hello(HOST, Lane::Ordinary), &mut hello);
+    link::write_hello(
+        &a.around.peers.handshake.hello(&a.around.context, HOST, Lane::Ordinary),
+        &mut hello,
+    );
     b.received(inlink, &hello);
     b.received(inlink, &hello);
     assert!(warnings([&mut a, &mut b]).iter().any(|text| text.contains("out of turn")));
@@ -194,7 +202,11 @@ fn versions_overlap_or_the_link_is_refused() {
         a.control(Control::Members(Arc::new(Members { peers, ..Members::default() })));
         let (key, inlink) = (connecting(&mut a)[0], b.accept_link());
         talk(&mut a, key, &mut b, inlink);
-        assert_eq!(a.open_link(HOST, Lane::Ordinary).is_some(), opens, "{opener:?} to {host:?}");
+        assert_eq!(
+            a.around.peers.link(HOST, Lane::Ordinary).is_some(),
+            opens,
+            "{opener:?} to {host:?}"
+        );
         let warned = warnings([&mut a, &mut b]);
         let told = warned.iter().any(|text| text.contains("versions 2 to 3"));
         assert_eq!(told, !opens, "{warned:?}");

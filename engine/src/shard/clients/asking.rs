@@ -1,0 +1,300 @@
+//! Commands are asked of whoever leads their slot: here, in a sibling or in a peer. They are asked
+//! again where it has moved, or where a node has fallen and that is safe.
+
+use std::borrow::Cow;
+
+use piccolo_ring::group::Lane;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::limits::BODY_BYTES_MAX;
+use piccolo_schema::link::{Outcome, RequestKind};
+use piccolo_schema::slot_message::Route;
+
+use super::Clients;
+use super::reply_order::{Asked, ReplyTo, State};
+use super::requests::{Asking, RETRY, Ways, patience};
+use super::session::Pause;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::mesh::answers::{Answer, Answers};
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::work::{Address, Asker, DEADLINE, Head, Work};
+use crate::shard::slots::Slots;
+use crate::shard::slots::routes::Destination;
+use crate::shard::stream::StreamKey;
+use crate::shard::task::Ask;
+use crate::store::HELD_BYTES_MIN;
+
+impl Clients {
+    /// A command on one slot that may be elsewhere, or behind something that is waited for: false
+    /// if it has to wait, so that it overtakes nothing.
+    pub(super) fn ask_in_order(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        key: StreamKey,
+        ask: Ask<'_>,
+    ) -> bool {
+        let Ask { slot, write, .. } = ask;
+        let to = slots.destination(&around.context, slot, ask.body.len());
+        // A write waits for copies on other nodes, if there are to be any.
+        let alone = || around.context.wish.placement.owners(Slot::default()).len() <= 1;
+        let soon = matches!(to, Destination::Sibling(_)) && (!write || alone());
+        let fence = self.requests.rounds.of(slot);
+        let asked = Asked { slot, to, fence, bytes: ask.body.len(), soon, write };
+        let routes = slots.routes.changes();
+        let Some(session) = self.connections.session(key) else { return true };
+        if session.replies.overtakes(&asked, routes) {
+            session.pause = Pause::UntilAnswered;
+            return false;
+        }
+        if session.replies.is_empty() {
+            session.replies.routes_seen = routes;
+        }
+        let resp3 = session.resp3;
+        let ticket = self.expect_reply(&mut around.context, key, State::Waiting, Some(asked));
+        self.ask(slots, around, ask, resp3, ReplyTo { stream: key, ticket, part: 0 });
+        true
+    }
+
+    /// Asks whoever leads the slot, now or once it is known who does.
+    pub(super) fn ask(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        ask: Ask<'_>,
+        resp3: bool,
+        reply_to: ReplyTo,
+    ) {
+        let Ask { slot, kind, write, body, .. } = ask;
+        let body = match body {
+            Cow::Borrowed(body) => {
+                around.lender.lend(body).unwrap_or_else(|| self.requests.bodies.keep(body))
+            }
+            Cow::Owned(body) => body.into(),
+        };
+        let until = around.context.now.moment + patience(body.len());
+        let head = Head { slot, kind, resp3, fence: 0, source: around.source(), until };
+        let id = self.requests.insert(Asking::new(head, write, body, reply_to));
+        self.send(slots, around, id, None);
+    }
+
+    /// Sends a request to where its slot is thought to be. `ways`: of those that are out, if it is
+    /// not sent for the first time, which its session has seen to be in order.
+    fn send(&mut self, slots: &mut Slots, around: &mut Around, id: u64, ways: Option<&mut Ways>) {
+        let Some(asking) = self.requests.get(id) else { return };
+        let (slot, order, bytes) = (asking.head.slot, asking.order, asking.body.len());
+        let to = slots.destination(&around.context, slot, bytes);
+        let fence = self.requests.rounds.of(slot);
+        let away = match to {
+            Destination::Nowhere => true,
+            Destination::Peer(node, lane) => {
+                around.peers.silence.is_silent(node) || around.peers.link(node, lane).is_none()
+            }
+            Destination::Here | Destination::Sibling(_) => false,
+        };
+        let overtakes = self.requests.has_parked(slot)
+            || ways.as_ref().is_some_and(|ways| ways.overtakes(slot, order, (to, fence)));
+        if away || overtakes {
+            return self.requests.park(id, around.context.now.moment + RETRY);
+        }
+        if let Some(ways) = ways {
+            ways.note(slot, order, (to, fence));
+        }
+        if bytes > BODY_BYTES_MAX && matches!(to, Destination::Peer(..)) {
+            return self.fail(&mut around.context, id, ClusterError::RequestTooLong(bytes));
+        }
+        let Some(asking) = self.requests.get_mut(id) else { return };
+        (asking.to, asking.head.fence) = (Some(to), fence);
+        hand_over(slots, around, id, asking);
+        self.take_own_answers(slots, around);
+    }
+
+    /// Delivers what the slots of this shard have answered to its clients.
+    #[inline]
+    pub(crate) fn take_own_answers(&mut self, slots: &mut Slots, around: &mut Around) {
+        while around.mesh.has_own_answers() {
+            let answers = around.mesh.take_own_answers();
+            self.take_answers(slots, around, &answers);
+            around.mesh.recycle_own_answers(answers);
+        }
+    }
+
+    /// Takes in the answers of a shard. Those to what peers have asked here go on to them.
+    pub(crate) fn take_answers(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        answers: &Answers,
+    ) {
+        for (address, answer) in answers.iter() {
+            match address {
+                Address::Own(id) => self.answered(slots, around, id, answer),
+                Address::Link(link, id) => around.peers.answer(link, id, answer),
+            }
+        }
+    }
+
+    /// Takes in what became of a request of this shard.
+    pub(crate) fn answered(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        id: u64,
+        answer: Answer<'_>,
+    ) {
+        match answer {
+            Answer::Outcome(Outcome::Done(reply)) => {
+                let Some(asking) = self.requests.remove(id) else { return };
+                self.resolve(&mut around.context, asking.reply_to, reply);
+            }
+            Answer::Value(value) => {
+                let Some(asking) = self.requests.remove(id) else { return };
+                self.resolve_value(&mut around.context, asking.reply_to, value);
+            }
+            Answer::Outcome(Outcome::Bounced(route)) => self.bounced(slots, around, id, &route),
+            Answer::Outcome(Outcome::Unknown) => self.lost(&mut around.context, id),
+        }
+    }
+
+    /// A request has come back, with who leads its slot as far as is known there.
+    fn bounced(&mut self, slots: &mut Slots, around: &mut Around, id: u64, route: &Route) {
+        let Some(asking) = self.requests.get(id) else { return };
+        let (head, was, bytes) = (asking.head, asking.to, asking.body.len());
+        around.context.counters.bounced += 1;
+        self.requests.rounds.end(&head);
+        slots.learn_route(around, route, true);
+        // If it knows no better and neither do we, one of us will a moment later.
+        let in_vain = Some(slots.destination(&around.context, head.slot, bytes)) == was;
+        let now = around.context.now.moment;
+        self.requests.park(id, if in_vain { now + RETRY } else { now });
+    }
+
+    /// Nobody will ever say what became of a request.
+    fn lost(&mut self, context: &mut Context, id: u64) {
+        let write = self.requests.get(id).is_some_and(|asking| asking.write);
+        self.fail(context, id, if write { ClusterError::Unknown } else { ClusterError::ReadLost });
+    }
+
+    fn fail(&mut self, context: &mut Context, id: u64, error: ClusterError) {
+        if let Some(asking) = self.requests.remove(id) {
+            self.resolve(context, asking.reply_to, &error.reply());
+        }
+    }
+
+    /// A link is gone: reads asked on it are asked again, the fate of writes is unknown.
+    pub(crate) fn link_lost(&mut self, around: &mut Around, node: NodeId, lane: Lane) {
+        let lost = Some(Destination::Peer(node, lane));
+        for id in self.requests.ids(|asking| asking.to == lost && !asking.write) {
+            if self.is_passed(id) {
+                self.lost(&mut around.context, id);
+            } else {
+                self.ask_again(around, id);
+            }
+        }
+        for id in self.requests.ids(|asking| asking.to == lost) {
+            self.lost(&mut around.context, id);
+        }
+    }
+
+    /// A node has fallen silent, and others may lead its slots: what was only to be read there is
+    /// asked again. Writes wait: it may go on and answer. So does what their clients were to read
+    /// before them, or it would be read after them.
+    pub(crate) fn ask_elsewhere(&mut self, around: &mut Around, node: NodeId) {
+        for id in self.requests.last_reads_at(node) {
+            if !self.is_passed(id) {
+                self.ask_again(around, id);
+            }
+        }
+        // Replies that wait there wait no longer than others.
+        let until = around.context.now.moment + DEADLINE;
+        for asking in self.requests.at_peer(node).filter(|asking| asking.coming.is_some()) {
+            asking.head.until = asking.head.until.min(until);
+        }
+    }
+
+    /// Whether a read is executed, and its client has gone on to another command on the slot: asked
+    /// again it might see what that one did.
+    fn is_passed(&self, id: u64) -> bool {
+        let Some(asking) = self.requests.get(id).filter(|asking| asking.coming.is_some()) else {
+            return false;
+        };
+        let ReplyTo { stream, ticket, .. } = asking.reply_to;
+        let client = self.connections.get(stream);
+        client.is_some_and(|client| client.session.replies.went_on(ticket, asking.head.slot))
+    }
+
+    /// Asks anew what was only to be read. Whoever was asked before may answer yet: that would be
+    /// older than what its client reads meanwhile.
+    fn ask_again(&mut self, around: &mut Around, id: u64) {
+        self.decline(around, id);
+        let Some(id) = self.requests.renumber(id) else { return };
+        let Some(asking) = self.requests.get_mut(id) else { return };
+        asking.head.until = asking.head.until.min(around.context.now.moment + DEADLINE);
+        // What is sent from now on does not count as sent to where this one was.
+        let sent = asking.head;
+        self.requests.rounds.end(&sent);
+        self.requests.park(id, around.context.now.moment + RETRY);
+    }
+
+    /// Tries parked requests again, in the order asked, and gives up those that are overdue.
+    #[inline]
+    pub(crate) fn tend_requests(&mut self, slots: &mut Slots, around: &mut Around) {
+        if !self.requests.are_idle() {
+            self.send_parked(slots, around);
+            self.give_up_overdue(around);
+        }
+    }
+
+    fn send_parked(&mut self, slots: &mut Slots, around: &mut Around) {
+        let due = self.requests.parked_due(around.context.now.moment);
+        if due.is_empty() {
+            return;
+        }
+        let mut ways = self.requests.ways(&due);
+        for slot in due {
+            for id in self.requests.unpark(slot) {
+                self.send(slots, around, id, Some(&mut ways));
+            }
+        }
+    }
+
+    fn give_up_overdue(&mut self, around: &mut Around) {
+        for id in self.requests.overdue(around.context.now.moment) {
+            let Some(asking) = self.withdraw(around, id) else { continue };
+            let error = if asking.to.is_some() && asking.write {
+                ClusterError::Unknown
+            } else {
+                ClusterError::NotServed(asking.head.slot)
+            };
+            self.resolve(&mut around.context, asking.reply_to, &error.reply());
+        }
+    }
+}
+
+/// Gives a request to where it is meant to go. A slot here answers by number, like any other, so
+/// that a bounce finds it again.
+fn hand_over(slots: &mut Slots, around: &mut Around, id: u64, asking: &Asking) {
+    let (work, address) = (Work { head: asking.head, body: &asking.body }, Address::Own(id));
+    let long = (asking.body.len() >= HELD_BYTES_MIN).then(|| asking.body.clone());
+    match asking.to {
+        Some(Destination::Here) => {
+            let opened = long.map(|body| around.lender.open(body));
+            slots.serve(around, &work, Asker { shard: around.context.index, address });
+            if let Some(opened) = opened {
+                around.lender.close(opened);
+            }
+        }
+        Some(Destination::Sibling(shard)) => match long {
+            Some(body) => around.mesh.batch_for(shard).push_long_work(address, work.head, body),
+            None => around.mesh.batch_for(shard).push_work(address, &work),
+        },
+        Some(Destination::Peer(node, lane)) => {
+            if let Some(link) = around.peers.link(node, lane) {
+                link.push_request(&work.request(id, around.context.now.moment));
+            }
+            // A question to every slot is one command, not thousands.
+            around.context.counters.forwarded += u64::from(work.head.kind != RequestKind::Sweep);
+        }
+        Some(Destination::Nowhere) | None => debug_assert!(false, "it is parked"),
+    }
+}

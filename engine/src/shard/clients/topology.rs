@@ -1,0 +1,61 @@
+//! Which node leads which slots, as clients are told.
+
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::kv;
+
+use crate::shard::context::members::{Members, NodeView};
+use crate::shard::slots::routes::Routes;
+
+/// Slots in a row that one node leads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LedRange {
+    pub(crate) first: u16,
+    pub(crate) last: u16,
+    /// The leader's place among the nodes.
+    pub(crate) node: usize,
+}
+
+/// The slots that each node leads, in order. Slots whose leader is unknown, or no member, are
+/// in none.
+pub(crate) fn led_ranges(members: &Members, routes: &Routes) -> Vec<LedRange> {
+    let mut ranges: Vec<LedRange> = Vec::new();
+    let mut known: Option<(NodeId, Option<usize>)> = None;
+    for slot in Slot::all() {
+        let leader = routes.get(slot).leader;
+        let node = match known {
+            Some((id, node)) if id == leader => node,
+            _ => members.nodes.iter().position(|node| node.id == leader),
+        };
+        known = Some((leader, node));
+        let Some(node) = node else { continue };
+        let number = slot.number();
+        match ranges.last_mut() {
+            Some(range) if range.node == node && range.last + 1 == number => {
+                range.last = number;
+            }
+            _ => ranges.push(LedRange { first: number, last: number, node }),
+        }
+    }
+    ranges
+}
+
+/// The nodes and their ranges, for native clients.
+pub(super) fn native_topology(members: &Members, routes: &Routes) -> kv::Topology {
+    let node = |node: &NodeView| kv::Node {
+        name: node.name.clone(),
+        client: node.client.to_string(),
+        state: node.state.word().to_owned(),
+        zone: node.zone.clone(),
+        weight: node.weight,
+        shards: node.shards,
+    };
+    let range = |range: LedRange| kv::Range {
+        first: range.first,
+        last: range.last,
+        node: range.node as u16,
+    };
+    kv::Topology {
+        nodes: members.nodes.iter().map(node).collect(),
+        leaders: led_ranges(members, routes).into_iter().map(range).collect(),
+    }
+}

@@ -1,0 +1,75 @@
+//! The line that CLIENT LIST and CLIENT INFO tell of a connection.
+
+use piccolo_schema::time::Moment;
+
+use crate::shard::clients::connection::Connection;
+use crate::shard::clients::session::{Pause, Session};
+
+/// A line of CLIENT LIST.
+pub(super) fn line_of(stream: &Connection, now: Moment) -> String {
+    let Connection { inbox, outbox, session, .. } = stream;
+    let unread = (inbox.len(), inbox.capacity());
+    write_line(
+        session,
+        &Buffers { unread, unsent: (outbox.unsent_bytes(), outbox.bytes.capacity()) },
+        now,
+    )
+}
+
+/// The line of the one that asks, whose buffers are empty but for that.
+pub(super) fn own_line(session: &Session, now: Moment) -> String {
+    write_line(session, &Buffers::default(), now)
+}
+
+/// What a connection has in its buffers: bytes, and those for which there is room.
+#[derive(Default)]
+struct Buffers {
+    unread: (usize, usize),
+    unsent: (usize, usize),
+}
+
+fn write_line(session: &Session, buffers: &Buffers, now: Moment) -> String {
+    let text = String::from_utf8_lossy;
+    let transaction = session.transaction.as_ref();
+    // What it asks just now has been taken out of the inbox.
+    let (asking, waiting) = (session.asking_bytes, session.replies.ready_bytes());
+    let Buffers { unread: (unread, room), unsent: (unsent, sent_room) } = *buffers;
+    let queued = transaction.map_or(0, |queued| queued.bytes);
+    let fixed = size_of::<Connection>() + size_of::<Session>();
+    format!(
+        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 \
+         multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem={queued} rbs={sent_room} \
+         rbp={sent_room} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
+         user=default redir=-1 resp={} lib-name={} lib-ver={} watch={}{}\n",
+        session.id,
+        session.address,
+        session.local,
+        session.descriptor,
+        text(&session.name),
+        now.since(session.opened).as_secs(),
+        now.since(session.active).as_secs(),
+        flags(session),
+        transaction.map_or(-1, |queued| queued.commands.len() as i64),
+        asking + unread,
+        room - unread,
+        session.replies.replies_ready(),
+        fixed + room + asking + sent_room + waiting + queued,
+        if unsent > 0 { "rw" } else { "r" },
+        if session.last_command.is_empty() { "NULL" } else { session.last_command },
+        if session.resp3 { 3 } else { 2 },
+        text(&session.library.0),
+        text(&session.library.1),
+        session.watched.len(),
+        if session.native.is_some() { " proto=native" } else { "" },
+    )
+}
+
+/// In a transaction, held back by CLIENT PAUSE, or neither.
+fn flags(session: &Session) -> &'static str {
+    match (session.transaction.is_some(), session.pause == Pause::ByOperator) {
+        (true, true) => "xb",
+        (true, false) => "x",
+        (false, true) => "b",
+        (false, false) => "N",
+    }
+}

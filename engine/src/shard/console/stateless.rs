@@ -1,0 +1,93 @@
+//! Answers that depend on no connection.
+
+use piccolo_schema::ids::Slot;
+
+use super::cluster::DISABLED;
+use super::dialogue::Dialogue;
+use super::info::Subject;
+use super::{config, info, latency};
+use crate::command;
+use crate::command::SessionCommand;
+use crate::resp::{Args, Reply, number};
+use crate::shard::clients::session::Door;
+use crate::shard::context::settings::Acks;
+
+/// Clients and health checks know the first word, and try again.
+const LOADING: &str = "LOADING this node has not found its cluster yet";
+const NO_DISK: &str = "ERR WAITAOF cannot be used: no appendonly file is kept here";
+
+impl Dialogue<'_> {
+    /// Answers that depend on no connection: these may stand in a transaction, too.
+    pub(super) fn stateless_answer(
+        &self,
+        command: SessionCommand,
+        args: &Args<'_>,
+        door: Door,
+        reply: &mut Reply<'_>,
+    ) {
+        match command {
+            SessionCommand::Ping if self.around.context.is_loading() && args.len() < 3 => {
+                reply.error(LOADING);
+            }
+            SessionCommand::Ping if args.len() == 1 => reply.status("PONG"),
+            SessionCommand::Ping if args.len() > 2 => {
+                reply.error("ERR wrong number of arguments for 'ping' command");
+            }
+            SessionCommand::Ping | SessionCommand::Echo => reply.bulk(args.get(1)),
+            SessionCommand::Select if args.get(1) == b"0" => reply.ok(),
+            SessionCommand::Select if number::parse_i64(args.get(1)).is_none() => {
+                reply.error("ERR value is not an integer or out of range");
+            }
+            SessionCommand::Select => reply.error("ERR DB index is out of range"),
+            SessionCommand::Command => command::docs::command(args, reply),
+            // EXEC forgets what was watched, whatever is queued.
+            SessionCommand::Unwatch => reply.ok(),
+            SessionCommand::Config => config::get(&self.around.context, args, door, reply),
+            SessionCommand::Info => {
+                let (context, baseline) = (&self.around.context, &self.console.baseline);
+                let text = info::info(&Subject { context, baseline, door }, args);
+                reply.verbatim(*b"txt", &text);
+            }
+            SessionCommand::Help => command::help::write(args, reply),
+            SessionCommand::Latency => latency::answer(args, reply),
+            SessionCommand::Wait => {
+                let owners = self.around.context.wish.placement.owners(Slot::default()).len();
+                let copies = if self.around.context.settings.acks == Acks::Majority {
+                    owners / 2
+                } else {
+                    0
+                };
+                wait(args, copies, reply);
+            }
+            SessionCommand::WaitAof => reply.error(NO_DISK),
+            // Nobody is ever sent here by ASK, and every copy that answers is the leader.
+            SessionCommand::Readonly | SessionCommand::Readwrite | SessionCommand::Asking => {
+                match door {
+                    Door::Cluster => reply.ok(),
+                    Door::Client => reply.error(DISABLED),
+                }
+            }
+            SessionCommand::Time => {
+                let wall = self.around.context.now.wall.0;
+                reply.array(2);
+                reply.bulk((wall / 1000).to_string().as_bytes());
+                reply.bulk((wall % 1000 * 1000).to_string().as_bytes());
+            }
+            _ => reply.error("ERR Command not allowed inside a transaction"),
+        }
+    }
+}
+
+/// WAIT: answers at once, whatever it waits for: each write that was answered is on `copies` nodes
+/// beside its leader.
+fn wait(args: &Args<'_>, copies: usize, reply: &mut Reply<'_>) {
+    let millis = number::parse_i64(args.get(2));
+    if number::parse_i64(args.get(1)).is_none() {
+        return reply.error("ERR value is not an integer or out of range");
+    }
+    match millis {
+        None => reply.error("ERR timeout is not an integer or out of range"),
+        Some(..0) => reply.error("ERR timeout is negative"),
+        Some(_) => reply.integer(copies as i64),
+    }
+}

@@ -1,0 +1,149 @@
+//! MULTI, EXEC, DISCARD and WATCH.
+
+use piccolo_schema::ids::Version;
+use piccolo_schema::key_slot::slot_of;
+
+use super::dialogue::Dialogue;
+use crate::command::run::{OUT_OF_MEMORY, discarded};
+use crate::command::{Place, SessionCommand};
+use crate::resp::{Args, Reply};
+use crate::shard::clients::budget::QUEUE_OUT_OF_MEMORY;
+use crate::shard::clients::redirect::{CROSS_SLOT, misplaced};
+use crate::shard::clients::session::{Door, Pause};
+use crate::shard::clients::sweeps::{sweep_kind, swept_slots};
+use crate::shard::task;
+use crate::shard::task::{
+    Exec, Local, Queued, Spanning, Task, Transaction, WATCHED_BYTES, Watch, WatchList, Watched,
+};
+
+/// Said to EXEC behind a command that could not be queued.
+const FAILED: &str = "EXECABORT Transaction discarded because of previous errors.";
+
+impl Dialogue<'_> {
+    pub(super) fn multi(&mut self) {
+        let Some(session) = self.clients.connections.session(self.key) else { return };
+        if session.transaction.is_some() {
+            return self.say_error("ERR MULTI calls can not be nested");
+        }
+        session.transaction = Some(Transaction::default());
+        self.say_ok();
+    }
+
+    pub(super) fn discard(&mut self) {
+        let Some(session) = self.clients.connections.session(self.key) else { return };
+        if session.transaction.take().is_none() {
+            // What is watched is watched on.
+            return self.say_error("ERR DISCARD without MULTI");
+        }
+        session.watched = WatchList::default();
+        self.say_ok();
+    }
+
+    pub(super) fn exec(&mut self) -> bool {
+        let Some(session) = self.clients.connections.session(self.key) else { return true };
+        let (resp3, door) = (session.resp3, session.door);
+        let Some(transaction) = &session.transaction else {
+            self.say_error("ERR EXEC without MULTI");
+            return true;
+        };
+        if transaction.failed {
+            return self.refuse_exec(FAILED);
+        }
+        if !session.replies.is_empty() {
+            session.pause = Pause::UntilAnswered;
+            return false;
+        }
+        let watched = std::mem::take(&mut session.watched);
+        let transaction = session.transaction.take().unwrap_or_default();
+        let bytes = transaction.kept_bytes() + watched.kept_bytes();
+        let queue = transaction.commands;
+        if self.slots.lacks_room_for_any(&self.around.context, &queue) {
+            return self.refuse_exec(&discarded(OUT_OF_MEMORY));
+        }
+        let mut slots = queue.iter().filter_map(|queued| queued.slot);
+        if door == Door::Cluster && slots.next().is_some_and(|one| slots.any(|slot| slot != one)) {
+            self.say_error(CROSS_SLOT);
+            return true;
+        }
+        let only = swept_slots(self.slots, &self.around.context, door);
+        let local = self.local_replies(&queue, resp3, door);
+        let exec = Exec::new(queue, watched.into_keys(), local, resp3, |queued| {
+            match queued.command.place {
+                Place::Sweep(sweep) => task::with_args(queued, |args| {
+                    let kind = sweep_kind(&self.around.context, sweep, args).ok()?;
+                    Some(Spanning::Sweep(task::Sweep::new(kind, only.clone())))
+                }),
+                _ => task::split_queued(queued, self.clients.connections.budget.bytes_max()),
+            }
+        });
+        let begun =
+            self.clients.begin_task(&mut self.around.context, self.key, || Task::Exec(exec));
+        self.clients.connections.gathered(self.key, bytes);
+        begun
+    }
+
+    /// Nothing of the transaction is done.
+    fn refuse_exec(&mut self, text: &str) -> bool {
+        if let Some(session) = self.clients.connections.session(self.key) {
+            (session.transaction, session.watched) = (None, WatchList::default());
+        }
+        self.say_error(text);
+        true
+    }
+
+    /// The replies of a transaction that ask no slot.
+    fn local_replies(&self, queue: &[Queued], resp3: bool, door: Door) -> Vec<Local> {
+        let mut local = Vec::new();
+        for (place, queued) in queue.iter().enumerate() {
+            let mut bytes = Vec::new();
+            let reply = &mut Reply::new(&mut bytes, resp3);
+            task::with_args(queued, |args| match queued.command.place {
+                Place::Session(command) => self.stateless_answer(command, args, door, reply),
+                Place::Container(_) => {
+                    self.stateless_answer(SessionCommand::Command, args, door, reply);
+                }
+                Place::Sweep(sweep) => {
+                    if let Err(text) = sweep_kind(&self.around.context, sweep, args) {
+                        reply.error(text);
+                    }
+                }
+                Place::Slot(_) if queued.slot.is_none() => {
+                    reply.error(CROSS_SLOT);
+                }
+                Place::Slot(_) | Place::Split(..) => {}
+            });
+            if !bytes.is_empty() {
+                local.push((place, bytes));
+            }
+        }
+        local
+    }
+
+    pub(super) fn watch(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.key) else { return true };
+        if session.transaction.is_some() {
+            self.say_error("ERR WATCH inside MULTI is not allowed");
+            return true;
+        }
+        let (door, before) = (session.door, session.watched.kept_bytes());
+        let bytes = args.iter().skip(1).map(|key| key.len() + WATCHED_BYTES).sum();
+        if !self.clients.connections.budget.takes(before, bytes) {
+            self.say_error(QUEUE_OUT_OF_MEMORY);
+            return true;
+        }
+        if let Some(text) =
+            misplaced(self.slots, &self.around.context, door, args.iter().skip(1).map(slot_of))
+        {
+            self.say_error(&text);
+            return true;
+        }
+        let watched =
+            |key: &[u8]| Watched { key: key.to_vec(), slot: slot_of(key), version: Version::ZERO };
+        let watch = || Task::Watch(Watch::new(args.iter().skip(1).map(watched).collect()));
+        let begun = self.clients.begin_task(&mut self.around.context, self.key, watch);
+        if begun {
+            self.clients.connections.gathered(self.key, bytes);
+        }
+        begun
+    }
+}

@@ -1,0 +1,103 @@
+//! The other nodes, and where slots should be, as the node tells its shards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use piccolo_gossip::State;
+use piccolo_ring::placement::Placement;
+use piccolo_schema::ids::NodeId;
+
+use crate::support::Bonds;
+
+/// Another node, as shards need to know it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PeerView {
+    /// Its id.
+    pub id: NodeId,
+    /// Where its shards take in links.
+    pub address: SocketAddr,
+}
+
+/// A member, as clients are told of it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeView {
+    /// Its id.
+    pub id: NodeId,
+    /// Its stable name.
+    pub name: String,
+    /// Where clients are told to come.
+    pub client: SocketAddr,
+    /// Where clients of Redis Cluster are told to come.
+    pub cluster_client: SocketAddr,
+    /// Where other nodes reach it.
+    pub peer: SocketAddr,
+    /// What it is believed to be.
+    pub state: State,
+    /// Its zone; empty if it has none.
+    pub zone: String,
+    /// Its share of the ring relative to others.
+    pub weight: u16,
+    /// Its shards.
+    pub shards: u16,
+}
+
+/// Who is there.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Members {
+    /// Every member that has not left, this one included, by name.
+    pub nodes: Vec<NodeView>,
+    /// Nodes to have links to; this one is not among them.
+    pub peers: Vec<PeerView>,
+    /// Nodes that will never come back as what they were: dead for longer than the grace, left,
+    /// or followed by a newer life under their name.
+    pub gone: BTreeSet<NodeId>,
+    /// Those of them that are known to run no more, or to hold nothing: they left, were removed by
+    /// an operator, or have a newer life. Who is only dead may go on one day.
+    pub over: BTreeSet<NodeId>,
+    /// Nodes whose entries take more memory than they may, or did and are not relieved yet; and
+    /// percent of it that they take.
+    pub full: BTreeMap<NodeId, u32>,
+    /// Bytes of entries that each shard of every other node may hold; `None` without a limit.
+    pub least_room: Option<u64>,
+    /// Whether this node sees more than half of the members, or half of them with the lowest
+    /// name: only then may it bring back slots of those that are gone.
+    pub majority: bool,
+    /// What every live member can do: see [`features`](piccolo_schema::features).
+    pub features: u64,
+    /// What this node and each of the others hold of each other.
+    pub bonds: Bonds,
+}
+
+impl Members {
+    /// Whether the entries of another node take more memory than they may.
+    pub fn is_full(&self, node: NodeId) -> bool {
+        self.full.get(&node).is_some_and(|percent| *percent > 100)
+    }
+
+    /// Whether a member is moving everything away.
+    pub(crate) fn is_leaving(&self, node: NodeId) -> bool {
+        self.nodes.iter().any(|view| view.id == node && view.state == State::Leaving)
+    }
+
+    /// The member of this id, unless it has left.
+    pub(crate) fn node(&self, id: NodeId) -> Option<&NodeView> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+}
+
+/// Where slots should be.
+#[derive(Debug)]
+pub struct Wish {
+    /// Slot to owners.
+    pub placement: Placement,
+    /// It has been the same for long enough to move by it.
+    pub settled: bool,
+    /// This node leaves, and so moves slots by a ring of its own, without the dead.
+    pub leaving: bool,
+}
+
+impl Default for Wish {
+    fn default() -> Self {
+        Self { placement: Placement::new(&[], 1), settled: false, leaving: false }
+    }
+}

@@ -1,0 +1,140 @@
+//! What every part of a shard may know and tell: who it is, what time it is, who else is there,
+//! what is set, and what is counted.
+
+pub(crate) mod control;
+pub(crate) mod members;
+pub(crate) mod memory;
+pub(crate) mod settings;
+pub(crate) mod slowlog;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::time::{Moment, Now};
+
+use crate::measures::counters::{Counters, Proto, Shared};
+use crate::measures::pulse::Pulse;
+use crate::store::KeyHasher;
+use control::{Action, ShardConfig};
+use members::{Members, Wish};
+use memory::MemoryLimit;
+use settings::{Doors, Setting, Settings};
+use slowlog::Slowlog;
+
+/// What every part of a shard may know and tell.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) me: NodeId,
+    /// The number of this shard, and how many its node has.
+    pub(crate) index: u16,
+    pub(crate) shards: u16,
+    pub(crate) cluster: ClusterId,
+    pub(crate) hasher: KeyHasher,
+    pub(crate) now: Now,
+    pub(crate) began: Moment,
+    pub(crate) members: Arc<Members>,
+    pub(crate) wish: Arc<Wish>,
+    pub(crate) settings: Settings,
+    pub(crate) memory: MemoryLimit,
+
+    pub(crate) counters: Counters,
+    pub(crate) slowlog: Slowlog,
+    /// What each shard of the node has published of its counts, by its number.
+    pub(crate) shared: Arc<[Shared]>,
+    /// What the thread that drives the shard is to do.
+    pub(crate) actions: VecDeque<Action>,
+}
+
+impl Context {
+    /// That of a shard which belongs to no cluster yet.
+    pub(crate) fn new(config: ShardConfig, now: Now) -> Self {
+        let ShardConfig { index, me, password, limits, memory_max, policy, acks, shared } = config;
+        let shards = shared.len() as u16;
+        let mut context = Self {
+            me,
+            index,
+            shards,
+            cluster: ClusterId::NONE,
+            hasher: KeyHasher::new(ClusterId::NONE),
+            now,
+            began: now.moment,
+            members: Arc::default(),
+            wish: Arc::default(),
+            settings: Settings { limits, password, doors: Doors::default(), acks },
+            memory: MemoryLimit { node_bytes_max: memory_max, policy, ..MemoryLimit::default() },
+            counters: Counters::default(),
+            slowlog: Slowlog::new(index, shards),
+            shared,
+            actions: VecDeque::new(),
+        };
+        context.limit_memory();
+        context
+    }
+
+    /// The node belongs to this cluster from now on.
+    pub(crate) fn enter(&mut self, cluster: ClusterId) {
+        (self.cluster, self.hasher) = (cluster, KeyHasher::new(cluster));
+    }
+
+    /// Whether the node looks for its cluster yet: what Redis says while it reads its files.
+    pub(crate) fn is_loading(&self) -> bool {
+        !self.cluster.is_some()
+    }
+
+    /// Takes in who is there, and returns who was.
+    pub(crate) fn replace_members(&mut self, members: Arc<Members>) -> Arc<Members> {
+        let before = std::mem::replace(&mut self.members, members);
+        self.limit_memory();
+        before
+    }
+
+    pub(crate) fn change_setting(&mut self, setting: &Setting) {
+        match setting {
+            Setting::MemoryMax(bytes) => self.memory.node_bytes_max = *bytes,
+            Setting::Policy(policy) => self.memory.policy = *policy,
+            Setting::Password(password) => self.settings.password.clone_from(password),
+            Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,
+            Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
+        }
+        self.limit_memory();
+    }
+
+    fn limit_memory(&mut self) {
+        self.memory.share_out(self.shards, &self.members, self.settings.limits);
+        self.published().memory_bytes_max.set(self.memory.node_bytes_max as u64);
+        self.published().evicts.set(u64::from(self.memory.policy.evicts()));
+    }
+
+    /// Whether this shard holds as much as it may.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.counters.tally.bytes() > self.memory.shard_bytes_max
+    }
+
+    /// The counts of this shard as others see them.
+    #[inline]
+    pub(crate) fn published(&self) -> &Shared {
+        &self.shared[usize::from(self.index)]
+    }
+
+    /// Tells the operator.
+    pub(crate) fn warn(&mut self, text: String) {
+        self.actions.push_back(Action::Warn(text));
+    }
+
+    /// Looks at what is measured rather than counted.
+    pub(crate) fn tend_pulse(&mut self) {
+        let Counters { commands, received, sent, .. } = &self.counters;
+        let of_clients =
+            |bytes: &[u64]| bytes[Proto::Resp as usize] + bytes[Proto::Native as usize];
+        let counts = [*commands, of_clients(received), of_clients(sent)];
+        let paces = self.counters.calls.pace.sample(self.now.moment, counts);
+        let bytes: u64 = self.shared.iter().map(|shared| shared.bytes.get()).sum();
+        let Pulse { pace, bytes_peak, .. } = self.published().pulse();
+        bytes_peak.set(bytes.max(bytes_peak.get()));
+        for (gauge, pace) in pace.iter().zip(paces.into_iter().flatten()) {
+            gauge.set(pace);
+        }
+    }
+}

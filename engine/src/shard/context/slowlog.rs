@@ -1,0 +1,277 @@
+//! The slow log: turns that took long, with the last command in each.
+//!
+//! Commands are not timed one by one: a clock read for each would be felt where a command takes
+//! 0.4 us. What is known is how long a whole turn took, and what it ended with: an entry says so.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use piccolo_schema::time::UnixMillis;
+
+use crate::measures::counters::Counters;
+use crate::resp::{Reply, number};
+use crate::shard::stream::StreamKey;
+
+/// Settings as Redis has them at first (source: redis.conf).
+const SLOWER_THAN_MICROS: i64 = 10_000;
+const ENTRIES: usize = 128;
+
+/// Entries that one shard may be told to keep.
+pub(crate) const SLOWLOG_ENTRIES_MAX: usize = 16_384;
+
+/// Bytes of a command that are kept, and words of it.
+const COMMAND_BYTES_MAX: usize = 256;
+const WORDS_MAX: usize = 8;
+
+/// What is told in place of a password, as Redis does.
+const REDACTED: &[u8] = b"(redacted)";
+
+/// A turn that took long.
+#[derive(Debug)]
+struct SlowTurn {
+    id: u64,
+    at: UnixMillis,
+    micros: u64,
+    last: Sent,
+}
+
+/// A command as it is told, and who sent it: nobody, if that was another shard or node.
+#[derive(Debug, Default)]
+pub(crate) struct Sent {
+    words: Vec<Vec<u8>>,
+    address: String,
+    name: Vec<u8>,
+}
+
+impl Sent {
+    /// A command of the client with this address and name.
+    pub(crate) fn new(command: &[u8], address: SocketAddr, name: &[u8]) -> Self {
+        let words = words_of(&command[..command.len().min(COMMAND_BYTES_MAX)]);
+        Self { words, address: address.to_string(), name: name.to_vec() }
+    }
+}
+
+/// What a shard remembers of slow turns, and of the turn under way.
+#[derive(Debug)]
+pub(crate) struct Slowlog {
+    /// A turn of so many microseconds is slow; none is if negative.
+    pub(crate) slower_than_micros: i64,
+    entries_max: usize,
+    entries: VecDeque<SlowTurn>,
+    /// The number of the next entry. Each of so many shards has its own ones.
+    next_id: u64,
+    shards: u16,
+    /// The beginning of the last command of this turn that came from another shard or node.
+    last: Vec<u8>,
+    /// Who sent the last command of all, which lies in its inbox; nobody of ours if that came
+    /// from elsewhere.
+    client: Option<StreamKey>,
+    /// What a client sent last that has gone in this turn: if it can be, the one above.
+    gone: Option<Box<(StreamKey, Sent)>>,
+    /// Work done for other shards and nodes in this turn.
+    served: u64,
+    /// Commands of clients before this turn.
+    commands_before: u64,
+}
+
+impl Slowlog {
+    /// That of the shard `index` of so many.
+    pub(super) fn new(index: u16, shards: u16) -> Self {
+        Self {
+            slower_than_micros: SLOWER_THAN_MICROS,
+            entries_max: ENTRIES,
+            entries: VecDeque::new(),
+            next_id: index.into(),
+            shards,
+            last: Vec::new(),
+            client: None,
+            gone: None,
+            served: 0,
+            commands_before: 0,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(crate) fn entries_max(&self) -> usize {
+        self.entries_max
+    }
+
+    pub(super) fn set_entries_max(&mut self, entries_max: usize) {
+        self.entries_max = entries_max;
+        self.entries.truncate(entries_max);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    /// A command of a client was executed or sent on.
+    #[inline]
+    pub(crate) fn saw(&mut self, client: StreamKey) {
+        self.client = Some(client);
+    }
+
+    /// A connection of a client has ended.
+    pub(crate) fn closed(&mut self, client: StreamKey, last: impl FnOnce() -> Sent) {
+        let kept = self.gone.as_ref().is_some_and(|gone| self.client == Some(gone.0));
+        if !kept {
+            self.gone = Some(Box::new((client, last())));
+        }
+    }
+
+    /// Work was done for another shard or node.
+    #[inline]
+    pub(crate) fn served(&mut self, command: &[u8]) {
+        self.served += 1;
+        self.client = None;
+        self.last.clear();
+        self.last.extend_from_slice(&command[..command.len().min(COMMAND_BYTES_MAX)]);
+    }
+
+    /// Writes the latest entries, at most `count`, the latest first.
+    pub(crate) fn write(&self, count: usize, reply: &mut Reply<'_>) {
+        reply.array(self.entries.len().min(count));
+        for entry in self.entries.iter().take(count) {
+            reply.array(6);
+            reply.integer(entry.id as i64);
+            reply.integer((entry.at.0 / 1000) as i64);
+            reply.integer(entry.micros as i64);
+            reply.array(entry.last.words.len());
+            entry.last.words.iter().for_each(|word| reply.bulk(word));
+            reply.bulk(entry.last.address.as_bytes());
+            reply.bulk(&entry.last.name);
+        }
+    }
+
+    /// So long the last turn took: if it was slow, and commands were executed in it, it is noted.
+    /// `last_of` tells what a client has sent last, if it is still there.
+    #[inline]
+    pub(crate) fn end_turn(
+        &mut self,
+        counters: &mut Counters,
+        at: UnixMillis,
+        micros: u64,
+        last_of: impl FnOnce(StreamKey) -> Option<Sent>,
+    ) {
+        if u64::try_from(self.slower_than_micros).is_ok_and(|least| micros >= least) {
+            counters.slow_turns += 1;
+            let commands = counters.commands - self.commands_before + self.served;
+            if commands > 0 && self.entries_max > 0 {
+                self.note(at, micros, commands, self.client.and_then(last_of));
+            }
+        }
+        (self.commands_before, self.served, self.client) = (counters.commands, 0, None);
+        if self.gone.is_some() {
+            self.gone = None;
+        }
+    }
+
+    fn note(&mut self, at: UnixMillis, micros: u64, commands: u64, of_client: Option<Sent>) {
+        let gone = self.gone.take().filter(|gone| self.client == Some(gone.0));
+        let mut last = of_client.or(gone.map(|gone| gone.1)).unwrap_or_default();
+        if self.client.is_none() && self.served > 0 {
+            last.words = words_of(&self.last);
+        }
+        if commands > 1 {
+            last.words.push(format!("(last of {commands} commands in this turn)").into_bytes());
+        }
+        self.entries.truncate(self.entries_max - 1);
+        self.entries.push_front(SlowTurn { id: self.next_id, at, micros, last });
+        self.next_id += u64::from(self.shards);
+    }
+}
+
+/// The words of a command that may have been cut off: what there is of them, but no password.
+fn words_of(command: &[u8]) -> Vec<Vec<u8>> {
+    let mut words = plain_words_of(command);
+    let is = |at: usize, name: &[u8]| {
+        words.get(at).is_some_and(|word: &Vec<u8>| word.eq_ignore_ascii_case(name))
+    };
+    let behind = |from: usize, names: &[&[u8]], count: usize| {
+        let named = (from..words.len()).filter(|at| names.iter().any(|name| is(*at, name)));
+        named.flat_map(|at| at + 1..=at + count).collect::<Vec<usize>>()
+    };
+    let secret = if is(0, b"auth") {
+        (1..words.len()).collect()
+    } else if is(0, b"hello") {
+        // User and password.
+        behind(1, &[b"auth"], 2)
+    } else if is(0, b"config") && is(1, b"set") {
+        behind(2, &[b"requirepass", b"masterauth"], 1)
+    } else {
+        Vec::new()
+    };
+    for at in secret {
+        if let Some(word) = words.get_mut(at) {
+            *word = REDACTED.to_vec();
+        }
+    }
+    words
+}
+
+fn plain_words_of(command: &[u8]) -> Vec<Vec<u8>> {
+    if command.first() != Some(&b'*') {
+        let line = command.split(|byte| *byte == b'\r' || *byte == b'\n').next();
+        let words = line.unwrap_or_default().split(|byte| is_space(*byte));
+        return words.filter(|word| !word.is_empty()).take(WORDS_MAX).map(<[u8]>::to_vec).collect();
+    }
+    let mut words = Vec::new();
+    let mut rest = behind_line(command).map(|(_, rest)| rest);
+    while let Some((head, body)) = rest.and_then(behind_line)
+        && words.len() < WORDS_MAX
+    {
+        let bytes = head.get(1..).and_then(number::parse_u64).unwrap_or(0) as usize;
+        let there = bytes.min(body.len());
+        words.push(body[..there].to_vec());
+        rest = body.get(bytes + 2..);
+    }
+    words
+}
+
+/// What parts the words of a line.
+fn is_space(byte: u8) -> bool {
+    byte.is_ascii_whitespace() || byte == 0x0b
+}
+
+/// The first line, and what follows it.
+fn behind_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let end = bytes.windows(2).position(|two| two == b"\r\n")?;
+    Some((&bytes[..end], &bytes[end + 2..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_told_as_far_as_they_were_kept() {
+        let words = |command: &[u8]| {
+            words_of(command).iter().map(|word| word.escape_ascii().to_string()).collect::<Vec<_>>()
+        };
+        assert_eq!(words(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"), ["SET", "k", "v"]);
+        assert_eq!(words(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$900\r\nlong"), ["SET", "k", "long"]);
+        assert_eq!(words(b"*3\r\n$3\r\nSET\r\n$1"), ["SET"]);
+        assert_eq!(words(b"GET  k\r\nGET l\r\n"), ["GET", "k"]);
+        assert_eq!(words(b""), [""; 0]);
+    }
+
+    #[test]
+    fn passwords_are_not_told() {
+        let words = |line: &str| words_of(line.as_bytes());
+        let told = |line: &str| words(line).join(&b' ').escape_ascii().to_string();
+        assert_eq!(told("AUTH hush"), "AUTH (redacted)");
+        assert_eq!(told("auth\tdefault  hush"), "auth (redacted) (redacted)");
+        let hello = "HELLO 3 AUTH (redacted) (redacted) SETNAME me";
+        assert_eq!(told("HELLO 3 AUTH default hush SETNAME me"), hello);
+        let hello = "hello 3 setname auth (redacted) (redacted) (redacted)";
+        assert_eq!(told("hello 3 setname auth auth default hush"), hello);
+        let config = "CONFIG SET maxmemory 0 RequirePass (redacted)";
+        assert_eq!(told("CONFIG SET maxmemory 0 RequirePass hush"), config);
+        assert_eq!(words_of(b"*2\r\n$4\r\nAUTH\r\n$9999\r\nhush"), words("AUTH x"));
+        assert_eq!(told("CONFIG GET requirepass"), "CONFIG GET requirepass");
+        assert_eq!(told("SET auth requirepass"), "SET auth requirepass");
+    }
+}

@@ -1,0 +1,178 @@
+//! What other nodes and siblings say, handed to the part of the shard that it is for.
+
+use piccolo_schema::arena::Arena;
+use piccolo_schema::framing::frame_bytes;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::link;
+use piccolo_schema::link::Item;
+use piccolo_schema::slot_message::SlotMessage;
+
+use crate::shard::around::Around;
+use crate::shard::clients::Clients;
+use crate::shard::clients::batch::BATCH_COMMANDS;
+use crate::shard::console::Console;
+use crate::shard::maintenance::Maintenance;
+use crate::shard::mesh::answers::Answer;
+use crate::shard::mesh::batch::MeshBatch;
+use crate::shard::mesh::work::{Address, Asker, Source, Work};
+use crate::shard::peers::link::Speaker;
+use crate::shard::peers::strangers::STRANGERS_FRAME_BYTES_MAX;
+use crate::shard::slots::Slots;
+use crate::shard::stream::StreamKey;
+use crate::shard::stream::inbox::Inbox;
+
+/// The parts that take it in, lent for one call.
+pub(super) struct Inbound<'a> {
+    pub(super) console: &'a mut Console,
+    pub(super) clients: &'a mut Clients,
+    pub(super) maintenance: &'a mut Maintenance,
+    pub(super) slots: &'a mut Slots,
+    pub(super) around: &'a mut Around,
+    pub(super) arrivals: &'a mut Arrivals,
+}
+
+/// Memory for what replicas on other nodes say.
+#[derive(Debug, Default)]
+pub(super) struct Arrivals {
+    /// Those of one frame, so that what they need is fetched together.
+    messages: Vec<(NodeId, SlotMessage)>,
+    /// The records in them.
+    records: Arena,
+}
+
+impl Inbound<'_> {
+    /// Takes in bytes of a link, and the frames that are whole with them. A fault of the peer
+    /// closes it.
+    pub(super) fn read_link(&mut self, key: StreamKey, bytes: &[u8]) {
+        let Around { peers, context, .. } = self.around;
+        let Some(mut inbox) = peers.received(context, key, bytes) else { return };
+        match self.read_frames(key, &mut inbox) {
+            Ok(()) => self.around.peers.keep_unread(key, inbox),
+            Err(why) => self.around.peers.fault(&mut self.around.context, key, &why),
+        }
+    }
+
+    fn read_frames(&mut self, key: StreamKey, inbox: &mut Inbox) -> Result<(), String> {
+        while let Some(bytes) = frame_bytes(inbox.unread()).map_err(|error| error.to_string())? {
+            if bytes > STRANGERS_FRAME_BYTES_MAX
+                && self.around.peers.speaker(key) == Some(Speaker::Stranger)
+            {
+                return Err(format!("{bytes} bytes are no hello, nor an answer to one"));
+            }
+            let Some(frame) = inbox.unread().get(..bytes) else {
+                inbox.expect_frame(bytes);
+                break;
+            };
+            self.read_frame(key, frame)?;
+            inbox.consume(bytes);
+        }
+        Ok(())
+    }
+
+    fn read_frame(&mut self, key: StreamKey, frame: &[u8]) -> Result<(), String> {
+        let (mut records, mut taken) = (std::mem::take(&mut self.arrivals.records), Ok(()));
+        let read = link::read(frame, &mut records, |item| {
+            if !matches!(item, Item::Slot(_)) && !self.arrivals.messages.is_empty() {
+                self.take_messages();
+            }
+            if taken.is_ok() {
+                taken = self.take_item(key, item);
+            }
+        });
+        self.arrivals.records = records;
+        self.take_messages();
+        taken.and(read.map_err(|error| error.to_string()))
+    }
+
+    fn take_item(&mut self, key: StreamKey, item: Item<'_>) -> Result<(), String> {
+        let Self { clients, slots, around, .. } = self;
+        let Some(speaker) = around.peers.speaker(key) else { return Ok(()) };
+        match (speaker, item) {
+            (Speaker::Asking(_), Item::Coming(slot, body)) => {
+                if slots.share.sibling_of(slot).is_none() {
+                    slots.expect_work(&around.context, slot, body);
+                }
+            }
+            (Speaker::Asking(source), Item::Request(request)) => {
+                slots.prefetch_expected();
+                let work = Work::of_request(&request, source, around.context.now.moment);
+                let (shard, address) = (around.context.index, Address::Link(key, request.id));
+                match slots.share.sibling_of(request.slot) {
+                    None => slots.serve(around, &work, Asker { shard, address }),
+                    Some(sibling) => around.mesh.batch_for(sibling).push_work(address, &work),
+                }
+            }
+            (Speaker::Asking(Source { node, .. }), Item::Slot(message)) => {
+                match slots.share.sibling_of(message.slot) {
+                    None => self.arrivals.messages.push((node, message)),
+                    Some(sibling) => around.mesh.batch_for(sibling).slots.push((node, message)),
+                }
+            }
+            (Speaker::Asking(_), Item::Fetch(fetch)) => around.peers.settle_offer(key, fetch),
+            (Speaker::Asking(_), Item::Route(route)) => slots.learn_route(around, &route, true),
+            (Speaker::Asking(source), Item::RouteDigests(theirs)) => {
+                around.peers.tell_routes(source.node, slots.routes.differing(&theirs).copied());
+            }
+            (Speaker::Answering(..), Item::Reply(id, outcome)) => {
+                clients.answered(slots, around, id, Answer::Outcome(outcome));
+            }
+            (Speaker::Answering(node, lane), Item::Offer(offer)) => {
+                clients.offered(around, node, lane, offer);
+            }
+            (Speaker::Answering(..), Item::Part(id, part)) => {
+                clients.fetched(&mut around.context, id, part);
+            }
+            (_, item) => return around.peers.shake_hands(&around.context, key, &item),
+        }
+        Ok(())
+    }
+
+    /// Takes in what replicas on other nodes have said, in order.
+    fn take_messages(&mut self) {
+        let Self { maintenance, slots, around, arrivals, .. } = self;
+        slots.prefetch_messages(&around.context, &arrivals.messages);
+        for (from, message) in arrivals.messages.drain(..) {
+            if !around.context.members.gone.contains(&from) {
+                maintenance.overhear(slots, &around.context, from, &message);
+                slots.hear(around, from, message);
+            }
+        }
+    }
+
+    /// Takes in a batch of a sibling.
+    pub(super) fn take_batch(&mut self, from: u16, mut batch: MeshBatch) {
+        for route in &batch.routes {
+            self.slots.learn_route(self.around, route, false);
+        }
+        self.arrivals.messages.append(&mut batch.slots);
+        self.take_messages();
+        self.serve_batch(from, &batch);
+        let Self { console, clients, slots, around, .. } = self;
+        clients.take_answers(slots, around, &batch.answers);
+        for (number, answer) in &batch.errand_replies {
+            clients.errand_answered(*number, answer);
+        }
+        for (number, errand) in &batch.errands {
+            let answer = console.run_errand(clients, slots, around, errand);
+            around.mesh.batch_for(from).errand_replies.push((*number, answer));
+        }
+        around.mesh.recycle(batch);
+    }
+
+    fn serve_batch(&mut self, from: u16, batch: &MeshBatch) {
+        let Self { slots, around, .. } = self;
+        for body in batch.long() {
+            around.lender.open(body.clone());
+        }
+        for part in batch.work(BATCH_COMMANDS) {
+            for (_, work) in part.clone() {
+                slots.expect_work(&around.context, work.head.slot, work.body);
+            }
+            slots.prefetch_expected();
+            for (address, work) in part {
+                slots.serve(around, &work, Asker { shard: from, address });
+            }
+        }
+        around.lender.close(0);
+    }
+}

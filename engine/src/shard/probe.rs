@@ -1,0 +1,182 @@
+//! What a checker may look at: slots as they stand, without changing anything.
+
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+use piccolo_schema::slot_message::Config;
+use piccolo_schema::time::Moment;
+
+use crate::shard::around::Around;
+use crate::shard::maintenance::Maintenance;
+use crate::shard::slots::Slots;
+use crate::store::record::Record;
+
+/// One replica as it stands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SlotProbe<'a> {
+    /// Compared before the term.
+    pub era: Era,
+    /// Its term.
+    pub term: Term,
+    /// The last change that it holds.
+    pub last: Version,
+    /// The last change that it knows to be committed.
+    pub committed: Version,
+    /// The latest config that it knows.
+    pub config: &'a Config,
+    /// Whom it takes for the leader.
+    pub leader: NodeId,
+    /// Whether it leads, serving or not.
+    pub leads: bool,
+    /// Whether commands are executed here, for as long as `leased_until` says.
+    pub serves: bool,
+    /// Until when, in this node's time, nobody else can lead.
+    pub leased_until: Moment,
+    /// Entries that it holds.
+    pub entries: usize,
+}
+
+/// A shard, to be looked at.
+#[derive(Clone, Copy, Debug)]
+pub struct Probe<'a> {
+    pub(super) maintenance: &'a Maintenance,
+    pub(super) slots: &'a Slots,
+    pub(super) around: &'a Around,
+}
+
+impl<'a> Probe<'a> {
+    /// The replica of a slot of this shard, if there is one.
+    pub fn slot(&self, slot: Slot) -> Option<SlotProbe<'a>> {
+        if self.slots.shard_of(slot) != self.around.context.index {
+            return None;
+        }
+        let seat = &self.slots.seats[self.slots.place(slot)];
+        let group = seat.group.as_deref()?;
+        Some(SlotProbe {
+            era: group.era(),
+            term: group.term(),
+            last: group.last(),
+            committed: group.committed(),
+            config: group.config(),
+            leader: group.leader(),
+            leads: group.is_leader(),
+            serves: group.serves(),
+            leased_until: group.leased_until(|voter, epoch| {
+                self.around.context.members.bonds.counts_until(voter, epoch)
+            }),
+            entries: seat.table.len(),
+        })
+    }
+
+    /// A hash of everything in a slot of this shard: equal contents have equal hashes, whatever
+    /// the order in which they came about.
+    pub fn contents(&self, slot: Slot) -> u64 {
+        let table = &self.slots.seats[self.slots.place(slot)].table;
+        let (mut sum, mut cursor) = (0_u64, Some(0));
+        while let Some(from) = cursor {
+            cursor = table.walk(&self.around.context.hasher, from, |_, entry| {
+                let mut bytes = Vec::new();
+                Record::Put(entry).write(&mut bytes);
+                sum = sum.wrapping_add(self.around.context.hasher.hash(&bytes));
+                true
+            });
+        }
+        sum
+    }
+
+    /// Slots on the move or waiting for their turn to move.
+    pub fn moves(&self) -> usize {
+        let moves = &self.maintenance.moves;
+        moves.under_way() + moves.queue.waiting() + self.slots.marks.wishes.len()
+    }
+
+    /// Bytes of work that waits in slots of this shard though its asker has given it up.
+    pub fn held_in_vain(&self) -> usize {
+        self.slots.seats.iter().map(|seat| seat.held_in_vain(self.around.context.now.moment)).sum()
+    }
+
+    /// Whom the routes name for a slot, of this shard or any other.
+    pub fn route(&self, slot: Slot) -> NodeId {
+        self.slots.routes.get(slot).leader
+    }
+
+    /// Whether the sums are what counting all tables anew finds.
+    pub fn is_tally_right(&self) -> bool {
+        let tally = &self.around.context.counters.tally;
+        let (mut led, mut copied, mut bytes) = (0, 0, 0);
+        for (place, seat) in self.slots.seats.iter().enumerate() {
+            let leads = tally.leads().contains(self.slots.slot_at(place));
+            *if leads { &mut led } else { &mut copied } += seat.table.len();
+            bytes += seat.table.bytes();
+        }
+        (led, copied, bytes) == (tally.led(), tally.copied(), tally.bytes())
+    }
+
+    /// Whether what is told of a slot of this shard is so, or is to be looked at.
+    pub fn is_count_right(&self, slot: Slot) -> bool {
+        self.maintenance.slot_count.is_right(self.slots, &self.around.context, slot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use piccolo_schema::time::{Now, UnixMillis};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::shard::testing::{connect, leader};
+    use crate::shard::turn::TEND;
+    use crate::shard::{Shard, task};
+
+    fn wait(shard: &mut Shard, millis: u64) {
+        let (moment, wall) =
+            (shard.around.context.now.moment, UnixMillis(shard.around.context.now.wall.0 + millis));
+        shard.set_now(Now { moment: moment + Duration::from_millis(millis), wall });
+        shard.turn();
+    }
+
+    fn finish(shard: &mut Shard) {
+        while shard.deadline() <= shard.around.context.now.moment {
+            shard.turn();
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(12))]
+
+        /// Keys of few slots, so that tables are large, are swept in parts, and run empty.
+        #[test]
+        fn the_sum_is_what_a_recount_finds_and_nothing_if_nothing_is_left(
+            steps in prop::collection::vec((0..7_u8, 0..3_u8, 1..4000_usize), 1..12),
+        ) {
+            let mut shard = leader(Now { moment: Moment(1), wall: UnixMillis(1_700_000_000_000) });
+            let client = connect(&mut shard);
+            for (what, slot, count) in steps {
+                let name = |number: usize| format!("{{{slot}}}{number}").into_bytes();
+                let ending = |number: usize| {
+                    let millis = (number % 7 * 50 + 1).to_string();
+                    task::command(&[b"SET", &name(number), b"v", b"PX", millis.as_bytes()])
+                };
+                let commands: Vec<u8> = match what {
+                    0..3 => (0..count).flat_map(ending).collect(),
+                    3 => task::command(&[b"SET", &name(0), &vec![b'x'; count * 200]]),
+                    4 => task::command(&[b"DEL", &name(0), &name(count)]),
+                    5 => task::command(&[b"FLUSHALL"]),
+                    _ => Vec::new(),
+                };
+                shard.received(client, &commands);
+                wait(&mut shard, count as u64 / 20);
+                prop_assert!(shard.probe().is_tally_right());
+            }
+            finish(&mut shard);
+            for _ in 0..20 {
+                wait(&mut shard, TEND.as_millis() as u64);
+                finish(&mut shard);
+            }
+            shard.received(client, &task::command(&[b"DEL", b"{0}0", b"{1}0", b"{2}0"]));
+            finish(&mut shard);
+            let tally = &shard.around.context.counters.tally;
+            prop_assert_eq!((tally.led(), tally.bytes()), (0, 0));
+        }
+    }
+}

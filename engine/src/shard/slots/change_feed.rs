@@ -1,0 +1,76 @@
+//! Every change of a slot's entries passes here, in the order of the slot and with its version: at
+//! a leader, whichever shard has executed it, and at a follower. This is where a log listens, or
+//! whoever watches changes.
+
+use std::fmt::Debug;
+
+use piccolo_schema::ids::{Era, Slot, Version};
+
+use crate::keyspace::Changes;
+use crate::store::SlotTable;
+
+/// A change of one slot, as soon as its entries have it. It may not be committed yet.
+#[derive(Clone, Copy, Debug)]
+pub struct SlotChange<'a> {
+    /// Which slot.
+    pub slot: Slot,
+    /// The era of the replica here.
+    pub era: Era,
+    /// Where the entries stand with it; zero if they are given up.
+    pub version: Version,
+    /// What is different.
+    pub delta: Delta<'a>,
+}
+
+/// What a change has made different.
+#[derive(Clone, Copy, Debug)]
+pub enum Delta<'a> {
+    /// These records were applied, one behind the other.
+    Records(&'a [u8]),
+    /// Anything, and this is what the slot holds: a snapshot was taken over, the copy was given up,
+    /// or there was more than records are kept of.
+    Whole(&'a SlotTable),
+}
+
+impl<'a> Delta<'a> {
+    /// What `changes` have made of `table`.
+    #[inline]
+    pub(super) fn of(changes: &'a Changes, table: &'a SlotTable) -> Self {
+        if changes.too_long { Self::Whole(table) } else { Self::Records(&changes.records) }
+    }
+}
+
+/// Who is told every change of a shard's slots, by whichever thread has the shard.
+pub trait ChangeListener: Debug + Send {
+    /// Takes in the next change. Commands wait meanwhile.
+    fn changed(&mut self, change: &SlotChange<'_>);
+}
+
+/// Those who listen to the changes of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeFeed {
+    listeners: Vec<Box<dyn ChangeListener>>,
+}
+
+impl ChangeFeed {
+    pub(crate) fn listen(&mut self, listener: Box<dyn ChangeListener>) {
+        self.listeners.push(listener);
+    }
+
+    /// Whether anybody listens. If not, a slot without followers writes no records.
+    #[inline]
+    pub(super) fn is_heard(&self) -> bool {
+        !self.listeners.is_empty()
+    }
+
+    /// Tells a change to everybody who listens.
+    #[inline]
+    pub(super) fn publish(&mut self, change: &SlotChange<'_>) {
+        for listener in &mut self.listeners {
+            listener.changed(change);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,141 @@
+//! The ways in which entries change: by what a leader executes, by the records that a follower is
+//! sent, and all at once. Each ends in the [feed](super::change_feed).
+
+use std::ops::Range;
+
+use piccolo_schema::ids::{Era, Version};
+use piccolo_schema::slot_message::Records;
+
+use super::Slots;
+use super::acknowledgement::awaited;
+use super::change_feed::{Delta, SlotChange};
+use super::seat::Seat;
+use crate::keyspace::Keyspace;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::store::apply::apply;
+use crate::store::record::NotARecord;
+use crate::store::{HELD_BYTES_MIN, SlotTable};
+
+impl Slots {
+    /// Opens the slot at `place`, which is led here, for `run`; numbers and spreads what it
+    /// changes. Returns the version that must be committed before the outcome may be told, if it is
+    /// not yet.
+    #[inline]
+    pub(crate) fn change(
+        &mut self,
+        around: &mut Around,
+        place: usize,
+        run: impl FnOnce(&mut Keyspace<'_>),
+    ) -> Option<Version> {
+        let slot = self.slot_at(place);
+        let Seat { table, group: Some(group), .. } = &mut self.seats[place] else { return None };
+        let Context { hasher, now, memory, counters, .. } = &mut around.context;
+        let (version, alone) = (group.next_version(), group.is_alone());
+        let changes = (!alone || self.feed.is_heard()).then_some(&mut self.scratch.changes);
+        let dirty = table.change(&mut counters.tally, slot, |table| {
+            let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
+                .with_value_bytes_max(memory.value_bytes_max)
+                .with_policy(memory.policy)
+                .with_lender(&around.lender)
+                .with_lookups(Some(&mut counters.lookups));
+            run(&mut keyspace);
+            counters.expired += u64::from(keyspace.expired());
+            self.graves.extend(keyspace.take_cleared());
+            keyspace.dirty()
+        });
+        if dirty && alone {
+            self.conclude_alone(place, version);
+        } else if dirty {
+            self.publish_recorded(place, version);
+            self.spread(around, place);
+        }
+        let group = self.seats[place].group.as_ref().filter(|_| !alone)?;
+        awaited(group, around.context.settings.acks)
+    }
+
+    /// A slot without followers has changed: that is committed.
+    #[inline]
+    pub(super) fn conclude_alone(&mut self, place: usize, version: Version) {
+        if let Some(group) = &mut self.seats[place].group {
+            group.advance_alone(version);
+        }
+        if self.feed.is_heard() {
+            self.publish_recorded(place, version);
+            self.scratch.changes.clear();
+        }
+    }
+
+    fn publish_recorded(&mut self, place: usize, version: Version) {
+        let (slot, seat) = (self.slot_at(place), &self.seats[place]);
+        let delta = Delta::of(&self.scratch.changes, &seat.table);
+        self.feed.publish(&SlotChange { slot, era: era_of(seat), version, delta });
+    }
+
+    /// Hands what was changed to those who follow.
+    fn spread(&mut self, around: &mut Around, place: usize) {
+        let mut changes = std::mem::take(&mut self.scratch.changes);
+        if changes.too_long {
+            self.with_group(around, place, |group, _, out| group.append_unsent(out));
+            self.marks.wishes.insert(self.slot_at(place));
+        } else {
+            // Long ones go as they are, others share memory.
+            let mut long = Records::new();
+            if changes.records.len() >= HELD_BYTES_MIN {
+                long = std::mem::take(&mut changes.records).into();
+            }
+            let (records, all) = match &long[..] {
+                [] => (self.scratch.told.keep(&changes.records), &changes.records[..]),
+                all => (long.clone(), all),
+            };
+            self.with_group(around, place, |group, _, out| {
+                group.append(records, &mut |cursor| behind(all, &changes.spans, cursor), out);
+            });
+        }
+        changes.clear();
+        self.scratch.changes = changes;
+    }
+
+    /// Applies a change of its leader to the slot at `place`.
+    pub(super) fn apply(
+        &mut self,
+        context: &mut Context,
+        place: usize,
+        version: Version,
+        records: &Records,
+    ) -> Result<(), NotARecord> {
+        let (slot, seat) = (self.slot_at(place), &mut self.seats[place]);
+        seat.table.change(&mut context.counters.tally, slot, |table| {
+            apply(table, context.hasher, records, &mut self.graves)
+        })?;
+        let delta = Delta::Records(records);
+        self.feed.publish(&SlotChange { slot, era: era_of(seat), version, delta });
+        Ok(())
+    }
+
+    /// Gives the slot at `place` other entries, which stand at `version`.
+    pub(super) fn replace_table(
+        &mut self,
+        context: &mut Context,
+        place: usize,
+        version: Version,
+        with: SlotTable,
+    ) {
+        let (slot, seat) = (self.slot_at(place), &mut self.seats[place]);
+        self.graves.push(seat.table.replace(&mut context.counters.tally, slot, with));
+        let delta = Delta::Whole(&seat.table);
+        self.feed.publish(&SlotChange { slot, era: era_of(seat), version, delta });
+    }
+}
+
+fn era_of(seat: &Seat) -> Era {
+    seat.group.as_ref().map_or(Era(0), |group| group.era())
+}
+
+/// The records of a change that lie behind a snapshot's cursor.
+fn behind(records: &[u8], spans: &[(u64, Range<usize>)], cursor: u64) -> Option<Records> {
+    let spans = spans.iter().filter(|(hash, _)| *hash < cursor);
+    let bytes: Vec<u8> =
+        spans.flat_map(|(_, span)| records[span.clone()].iter().copied()).collect();
+    (!bytes.is_empty()).then(|| Records::from(bytes))
+}

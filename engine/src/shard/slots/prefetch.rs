@@ -1,0 +1,108 @@
+//! What several commands or messages will need is fetched before the first of them is done:
+//! replicas and entries are spread over more memory than any cache holds.
+
+use piccolo_ring::group::Group;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::slot_message::{Body, ChangeKind, SlotMessage};
+
+use super::Slots;
+use super::plain::{Sibling, Siblings};
+use crate::resp::Args;
+use crate::resp::parse::{Parsed, Parser};
+use crate::shard::context::Context;
+use crate::store::record::{Patch, Record};
+use crate::store::{Entry, prefetch, record};
+
+impl Slots {
+    /// Asks the processor for what is under these hashes in the slots at these places, one step
+    /// behind the other, so that what their commands wait for comes at the same time.
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = (usize, u64)> + Clone) {
+        for (place, hash) in keys.clone() {
+            self.seats[place].prefetch(hash);
+        }
+        for (place, hash) in keys {
+            self.seats[place].table.prefetch_entry(hash);
+        }
+    }
+
+    /// Prefetches for those of these keys that siblings lead, in each that can be had: all seats,
+    /// then what lies behind them, then the entries.
+    pub(crate) fn prefetch_at_siblings(
+        &self,
+        context: &Context,
+        keys: &(impl Iterator<Item = (Slot, u64)> + Clone),
+        siblings: &mut dyn Siblings,
+    ) {
+        for index in 0..context.shards {
+            let is_led_there = |(slot, _): &(Slot, u64)| {
+                self.share.sibling_of(*slot) == Some(index)
+                    && self.routes.get(*slot).leader == context.me
+            };
+            let mut keys = keys.clone().filter(is_led_there).peekable();
+            if keys.peek().is_none() {
+                continue;
+            }
+            let Some(Sibling { slots, .. }) = siblings.take(index) else { continue };
+            for (slot, _) in keys.clone() {
+                prefetch(&slots.seats[slots.place(slot)]);
+            }
+            slots.prefetch(keys.map(|(slot, hash)| (slots.place(slot), hash)));
+        }
+        siblings.release();
+    }
+
+    /// Begins to fetch what work for a slot needs, which follows behind that of others.
+    pub(crate) fn expect_work(&mut self, context: &Context, slot: Slot, body: &[u8]) {
+        let (place, mut spans) = (self.place(slot), std::mem::take(&mut self.scratch.spans));
+        prefetch(&self.seats[place]);
+        let parsed = Parser::new(context.settings.limits).next(body, 0, &mut spans);
+        if matches!(parsed, Ok(Parsed::Command { .. })) && spans.len() > 1 {
+            self.scratch
+                .expected
+                .push((place, context.hasher.hash(Args::new(body, &spans).get(1))));
+        }
+        self.scratch.keep_spans(spans);
+    }
+
+    /// Begins to fetch what a key needs, if its slot is one of this shard. Returns how many keys
+    /// are expected.
+    pub(crate) fn expect_key(&mut self, context: &Context, key: &[u8]) -> usize {
+        let slot = slot_of(key);
+        if self.shard_of(slot) == context.index {
+            let place = self.place(slot);
+            prefetch(&self.seats[place]);
+            self.scratch.expected.push((place, context.hasher.hash(key)));
+        }
+        self.scratch.expected.len()
+    }
+
+    /// Goes on to buckets, replicas and entries, once the first of that work is to be done.
+    pub(crate) fn prefetch_expected(&mut self) {
+        self.prefetch(self.scratch.expected.iter().copied());
+        let groups = self.scratch.expected.drain(..).filter_map(|(place, _)| {
+            // Who leads alone asks nobody.
+            self.seats[place].group.as_ref().filter(|group| !group.is_alone())
+        });
+        std::hint::black_box(groups.fold(0, |all, group| all ^ group.touch()));
+    }
+
+    /// Fetches the replicas that messages are for, and the entries that they will overwrite.
+    pub(crate) fn prefetch_messages(&self, context: &Context, messages: &[(NodeId, SlotMessage)]) {
+        let groups = messages.iter().filter_map(|(_, message)| self.group(message.slot));
+        std::hint::black_box(groups.map(Group::touch).fold(0, u64::wrapping_add));
+        let key = |message: &SlotMessage| {
+            let Body::Append { changes, .. } = &message.body else { return None };
+            let ChangeKind::Data(records) = &changes.first()?.kind else { return None };
+            let key = match record::read(records).ok()??.0 {
+                Record::Put(Entry { key, .. })
+                | Record::Patch(Patch { key, .. })
+                | Record::Delete(key) => key,
+                Record::Clear => return None,
+            };
+            Some((self.place(message.slot), context.hasher.hash(key)))
+        };
+        let keys: Vec<(usize, u64)> = messages.iter().filter_map(|(_, m)| key(m)).collect();
+        self.prefetch(keys.iter().copied());
+    }
+}

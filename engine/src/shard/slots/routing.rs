@@ -1,0 +1,77 @@
+//! Where work for a slot goes, and what follows when another leader is heard of.
+
+use piccolo_ring::group::{Effect, Lane};
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::limits::ORDINARY_BYTES_MAX;
+use piccolo_schema::slot_message::Route;
+
+use super::Slots;
+use super::marks::Event;
+use super::routes::Destination;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+
+impl Slots {
+    /// Where `bytes` of work for `slot` go now.
+    pub(crate) fn destination(&self, context: &Context, slot: Slot, bytes: usize) -> Destination {
+        let shard = self.shard_of(slot);
+        let route = self.routes.get(slot);
+        // The replica itself is not looked at: most commands are not for it, and its memory is far.
+        if self.routes.here.contains(slot) {
+            return Destination::Here;
+        }
+        if !route.leader.is_some() {
+            Destination::Nowhere
+        } else if route.leader != context.me {
+            Self::to_peer(route.leader, bytes)
+        } else if shard != context.index {
+            Destination::Sibling(shard)
+        } else {
+            Destination::Nowhere
+        }
+    }
+
+    fn to_peer(node: NodeId, bytes: usize) -> Destination {
+        let lane = if bytes > ORDINARY_BYTES_MAX { Lane::Bulk } else { Lane::Ordinary };
+        Destination::Peer(node, lane)
+    }
+
+    /// Takes in whom the replica at `place` knows to lead.
+    pub(super) fn learn_own_route(&mut self, around: &mut Around, place: usize) -> Option<Route> {
+        let route = self.seats[place].group.as_ref()?.route();
+        self.learn_route(around, &route, true);
+        Some(route)
+    }
+
+    /// Takes in who leads a slot. `spread`: the siblings are to hear of it, too.
+    pub(crate) fn learn_route(&mut self, around: &mut Around, route: &Route, spread: bool) {
+        if !self.routes.learn(route) {
+            return;
+        }
+        let slot = route.slot;
+        if spread {
+            around.mesh.tell_route(*route);
+        }
+        if self.shard_of(slot) != around.context.index {
+            return;
+        }
+        self.marks.changed.insert(slot);
+        self.routes_out.push(*route);
+        let place = self.place(slot);
+        if !self.is_settled(around, place) {
+            self.marks.unsettled.insert(slot);
+        }
+        if let Some(group) = &self.seats[place].group
+            && group.era() < route.era
+            && route.leader != around.context.me
+        {
+            // Another node has brought this slot back without us: what is here is void.
+            if group.is_leader() {
+                let keys = self.seats[place].table.len();
+                self.marks.events.push((slot, Event::Overtaken { keys }));
+                self.run_effect(around, place, Effect::Deposed);
+            }
+            self.discard(around, place);
+        }
+    }
+}

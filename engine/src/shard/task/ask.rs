@@ -1,0 +1,38 @@
+//! What is asked of one slot.
+
+use std::borrow::Cow;
+
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::RequestKind;
+
+use crate::resp::Reply;
+
+/// Something to ask of a slot.
+#[derive(Debug)]
+pub(crate) struct Ask<'a> {
+    /// The task's own number for it; comes back with the answer.
+    pub(crate) part: u32,
+    pub(crate) slot: Slot,
+    pub(crate) kind: RequestKind,
+    pub(crate) write: bool,
+    pub(crate) body: Cow<'a, [u8]>,
+}
+
+/// Writes a command in RESP.
+pub(crate) fn write_command<'a>(to: &mut Vec<u8>, args: impl ExactSizeIterator<Item = &'a [u8]>) {
+    let mut reply = Reply::new(to, false);
+    reply.array(args.len());
+    args.for_each(|arg| reply.bulk(arg));
+}
+
+/// A command in RESP.
+pub(crate) fn command(args: &[&[u8]]) -> Vec<u8> {
+    let mut body = Vec::new();
+    write_command(&mut body, args.iter().copied());
+    body
+}
+
+/// Whether an answer is an error.
+pub(crate) fn is_error(answer: &[u8]) -> bool {
+    answer.first() == Some(&b'-')
+}
