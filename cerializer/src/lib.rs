@@ -5,7 +5,6 @@
 //! * [`http`]: what HTTP means here; no I/O.
 //! * [`upstream`]: the nodes.
 //! * [`front`]: the HTTP side.
-//! * [`logger`]: lines on standard error.
 //!
 //! `docs/guide/rest.md` is the guide for users, `cerializer/README.md` the map for people who
 //! change it.
@@ -15,5 +14,4 @@ pub mod clock;
 pub mod config;
 pub mod front;
 pub mod http;
-pub mod logger;
 pub mod upstream;

@@ -5,8 +5,12 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
-use piccolo_cerializer::config::{Config, ConfigError, Flags, one_line};
-use piccolo_cerializer::{front, logger};
+use piccolo_cerializer::config::{Config, Flags};
+use piccolo_cerializer::front;
+use piccolo_program::exit::{USAGE, fail, one_line};
+use piccolo_program::logger;
+
+const PROGRAM: &str = "cerializer";
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -15,12 +19,12 @@ fn main() -> ExitCode {
     let flags = match Flags::try_parse() {
         Ok(flags) => flags,
         Err(asked) if !asked.use_stderr() => return print(&asked.to_string()),
-        Err(wrong) => return fail(&one_line(&wrong), ConfigError::EXIT_CODE),
+        Err(wrong) => return fail(PROGRAM, &one_line(&wrong), USAGE),
     };
     let print_config = flags.print_config;
     let config = match Config::load(flags) {
         Ok(config) => config,
-        Err(error) => return fail(&error.to_string(), ConfigError::EXIT_CODE),
+        Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
     };
     if print_config {
         return print(&config.to_toml());
@@ -28,7 +32,7 @@ fn main() -> ExitCode {
     logger::start(config.log_level);
     match front::listener::serve(&config) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error.to_string(), 1),
+        Err(error) => fail(PROGRAM, &error.to_string(), 1),
     }
 }
 
@@ -37,13 +41,6 @@ fn print(text: &str) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         // `cerializer --help | head -1` is no error.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(error) => fail(&format!("cannot print: {error}"), 1),
+        Err(error) => fail(PROGRAM, &format!("cannot print: {error}"), 1),
     }
-}
-
-/// Says what is wrong in one line.
-fn fail(message: &str, code: u8) -> ExitCode {
-    // If standard error is closed there is nobody to tell.
-    std::io::stderr().write_all(format!("cerializer: {message}\n").as_bytes()).unwrap_or_default();
-    ExitCode::from(code)
 }

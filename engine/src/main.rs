@@ -8,7 +8,11 @@ use clap::Parser;
 use clap::error::ErrorKind;
 use piccolo_engine::allocator::Allocator;
 use piccolo_engine::cli::{self, Cli, CliError, Command, dev};
-use piccolo_engine::config::{Config, ConfigError, ServeFlags, Settings, one_line};
+use piccolo_engine::config::{Config, ServeFlags, Settings};
+use piccolo_program::exit::{USAGE, fail, one_line, say};
+use piccolo_program::logger;
+
+const PROGRAM: &str = "piccolo";
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -22,12 +26,12 @@ fn main() -> ExitCode {
         }
         Err(none) if none.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             say(&none.to_string());
-            return ExitCode::from(ConfigError::EXIT_CODE);
+            return ExitCode::from(USAGE);
         }
         Err(wrong) => {
             let help = cli::help_of(std::env::args_os().nth(1).as_deref());
             let message = format!("{} (see `{help}`)", one_line(&wrong));
-            return fail(&message, ConfigError::EXIT_CODE);
+            return fail(PROGRAM, &message, USAGE);
         }
     };
     done(match cli.command {
@@ -51,7 +55,7 @@ fn done(outcome: Result<(), CliError>) -> ExitCode {
         Err(CliError::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS
         }
-        Err(error) => fail(&error.to_string(), error.exit_code()),
+        Err(error) => fail(PROGRAM, &error.to_string(), error.exit_code()),
     }
 }
 
@@ -71,12 +75,12 @@ fn serve(flags: ServeFlags, out: &mut Stdout) -> ExitCode {
     let print_config = flags.print_config;
     let config = match Config::load(flags, cores) {
         Ok(config) => config,
-        Err(error) => return fail(&error.to_string(), ConfigError::EXIT_CODE),
+        Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
     };
     if print_config {
         return done(write!(out, "{}", config.to_toml()).map_err(CliError::Output));
     }
-    cli::logger::start(config.log_level);
+    logger::start(config.log_level);
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let misspelt = Settings::misspelt(names);
     if !misspelt.is_empty() {
@@ -85,18 +89,6 @@ fn serve(flags: ServeFlags, out: &mut Stdout) -> ExitCode {
     }
     match piccolo_engine::io::serve(&config) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error.to_string(), error.exit_code()),
+        Err(error) => fail(PROGRAM, &error.to_string(), error.exit_code()),
     }
-}
-
-/// Says what is wrong in one line.
-fn fail(message: &str, code: u8) -> ExitCode {
-    say(&format!("piccolo: {message}\n"));
-    ExitCode::from(code)
-}
-
-/// Writes to standard error. If that is closed, as in `piccolo members 2>&1 | head -0`, nobody is
-/// there to be told, and the exit code says enough.
-fn say(text: &str) {
-    std::io::stderr().write_all(text.as_bytes()).unwrap_or_default();
 }

@@ -1,7 +1,8 @@
 //! What can go wrong, by who can mend it, and the exit code that says so.
 
 use std::io;
-use std::process::ExitCode;
+
+use piccolo_program::exit::USAGE;
 
 /// Why a command ended early. One line for a user that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -22,14 +23,11 @@ pub(crate) enum LoadError {
 
 impl LoadError {
     /// The exit code of this error. 3 is kept for limits of service that are missed.
-    pub(crate) fn exit_code(&self) -> ExitCode {
-        ExitCode::from(match self {
+    pub(crate) fn exit_code(&self) -> u8 {
+        match self {
             Self::Usage(_) => USAGE,
             Self::Runtime(_) | Self::Output(_) => 1,
             Self::Broken(_) => 4,
-        })
+        }
     }
 }
-
-/// The exit code of a wrong command line.
-pub(crate) const USAGE: u8 = 2;

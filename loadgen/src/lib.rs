@@ -23,11 +23,12 @@ mod target;
 mod values;
 mod verify;
 
-use std::io::{Write, stderr, stdout};
+use std::io::{Write, stdout};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
+use piccolo_program::exit::{USAGE, fail, one_line, say};
 use serde::Serialize;
 
 use bench::plan::{Length, Plan};
@@ -45,7 +46,7 @@ pub fn run() -> ExitCode {
         }
         Err(none) if none.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             say(&none.to_string());
-            return ExitCode::from(error::USAGE);
+            return ExitCode::from(USAGE);
         }
         Err(wrong) => return done(Err(LoadError::Usage(one_line(&wrong)))),
     };
@@ -68,16 +69,8 @@ fn done(outcome: Result<(), LoadError>) -> ExitCode {
         Err(LoadError::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS
         }
-        Err(error) => {
-            say(&format!("loadgen: {error}\n"));
-            error.exit_code()
-        }
+        Err(error) => fail("loadgen", &error.to_string(), error.exit_code()),
     }
-}
-
-/// Writes to standard error. If that is closed there is nobody to tell.
-fn say(text: &str) {
-    stderr().write_all(text.as_bytes()).unwrap_or_default();
 }
 
 fn bench_once(plan: &Plan, format: Format, out: &mut dyn Write) -> Result<(), LoadError> {
@@ -114,16 +107,4 @@ fn completions(shell: clap_complete::Shell, out: &mut dyn Write) -> Result<(), L
     clap_complete::generate(shell, &mut Cli::command(), "loadgen", &mut script);
     out.write_all(&script)?;
     Ok(())
-}
-
-/// The message of clap in one line, without usage and pointers to help.
-fn one_line(error: &clap::Error) -> String {
-    let text = error.to_string();
-    let lines = text.lines().map(str::trim);
-    let told: Vec<&str> = lines
-        .take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"))
-        .filter(|line| !line.is_empty())
-        .collect();
-    let joined = told.join(" ").replace(" tip: ", "; ");
-    joined.strip_prefix("error: ").unwrap_or(&joined).to_owned()
 }

@@ -27,9 +27,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("piccolo-ring", &["piccolo-schema"]),
     ("piccolo-gossip", &["piccolo-schema"]),
     ("piccolo-client", &["piccolo-schema"]),
-    ("piccolo-engine", &["piccolo-schema", "piccolo-ring", "piccolo-gossip"]),
-    ("piccolo-cerializer", &["piccolo-schema", "piccolo-client"]),
-    ("piccolo-loadgen", &["piccolo-schema", "piccolo-client"]),
+    ("piccolo-program", &[]),
+    ("piccolo-engine", &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-program"]),
+    ("piccolo-cerializer", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
+    ("piccolo-loadgen", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
     (
         "piccolo-tests",
         &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-client", "piccolo-engine"],

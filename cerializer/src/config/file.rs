@@ -1,19 +1,12 @@
-//! The configuration file: TOML, each key called as its flag. Its values go through the same
-//! parser as the flags', so that both are refused in the same words.
+//! The configuration file of cerializer: which kinds of values its keys take.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
-use clap::{Args, FromArgMatches};
-use toml::{Table, Value};
+use piccolo_program::config_file::{self, FileError, scalar};
+use toml::Value;
 
 use super::error::ConfigError;
 use super::flags::Settings;
-
-/// Bytes of a configuration file at most: far above the longest list of nodes, far below what
-/// would hurt if `--config` named the wrong file.
-pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads the settings in `file`.
 ///
@@ -21,24 +14,16 @@ pub const FILE_BYTES_MAX: u64 = 1 << 20;
 ///
 /// A file that cannot be read or is no TOML, and the first key or value that no flag takes.
 pub fn read(file: &Path) -> Result<Settings, ConfigError> {
-    let mut bytes = Vec::new();
-    File::open(file)
-        .and_then(|opened| opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| ConfigError::Unreadable {
-            file: file.to_owned(),
-            reason: error.to_string(),
-        })?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(ConfigError::FileTooLong { file: file.to_owned(), bytes_max: FILE_BYTES_MAX });
-    }
+    let bytes = config_file::read(file)?;
+    config_file::check_length(file, &bytes)?;
     parse(file, decode(file, &bytes)?)
 }
 
 /// The text that `bytes` are: what was saved in another encoding has a line where that shows.
-fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, ConfigError> {
+fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, FileError> {
     std::str::from_utf8(bytes).map_err(|error| {
         let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        ConfigError::NotToml {
+        FileError::NotToml {
             file: file.to_owned(),
             line: before.split(|&byte| byte == b'\n').count(),
             reason: "this is not UTF-8: save the file as UTF-8".to_owned(),
@@ -48,31 +33,7 @@ fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, ConfigError> {
 
 /// Parses the `text` of `file`.
 fn parse(file: &Path, text: &str) -> Result<Settings, ConfigError> {
-    let table: Table = toml::from_str(text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        ConfigError::NotToml {
-            file: file.to_owned(),
-            line: before.matches('\n').count() + 1,
-            reason: error.message().replace('\n', " "),
-        }
-    })?;
-    let known = Settings::words();
-    let mut flags = Vec::new();
-    for (key, value) in &table {
-        if !known.contains(key) {
-            return Err(unknown(file, key, &known));
-        }
-        flags.push(as_flag(file, key, value)?);
-    }
-    let command = Settings::augment_args(clap::Command::new("config").no_binary_name(true));
-    command
-        .mut_args(|flag| flag.env(None::<&str>))
-        .try_get_matches_from(flags)
-        .and_then(|matches| Settings::from_arg_matches(&matches))
-        .map_err(|error| ConfigError::BadValue {
-            file: file.to_owned(),
-            reason: super::one_line(&error),
-        })
+    config_file::parse(file, text, "cerializer", |key, value| as_flag(file, key, value).map(Some))
 }
 
 /// A key and its value as a flag. No setting is a switch, so that `true` and `false` say nothing.
@@ -100,33 +61,11 @@ fn as_flag(file: &Path, key: &str, value: &Value) -> Result<String, ConfigError>
     Ok(format!("--{key}={text}"))
 }
 
-fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Integer(number) => Some(number.to_string()),
-        _ => None,
-    }
-}
-
-fn unknown(file: &Path, key: &str, known: &[String]) -> ConfigError {
-    let plain = key.replace('_', "-").to_lowercase();
-    let similar = known.iter().find(|word| {
-        **word == plain || plain.len() > 2 && (word.starts_with(&plain) || plain.starts_with(*word))
-    });
-    ConfigError::UnknownKey {
-        file: file.to_owned(),
-        key: key.into(),
-        hint: similar.map_or_else(
-            || "keys are the flags of `cerializer --help`".into(),
-            |word| format!("did you mean \"{word}\"?"),
-        ),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use piccolo_program::byte_count::ByteCount;
+
     use super::*;
-    use crate::config::value::ByteCount;
 
     fn of(text: &str) -> Result<Settings, ConfigError> {
         parse(Path::new("c.toml"), text)

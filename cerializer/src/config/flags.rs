@@ -6,8 +6,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser};
 use log::LevelFilter;
+use piccolo_program::byte_count::ByteCount;
+use piccolo_program::value::{address, level, whole};
 
-use super::value::{ByteCount, address, level, whole};
+use super::value::byte_count;
 
 /// REST and JSON in front of Piccolo
 #[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
@@ -29,7 +31,7 @@ pub struct Flags {
 pub struct Settings {
     /// Listen here for HTTP [default: 127.0.0.1:8080]
     #[arg(long, env = "CERIALIZER_LISTEN", value_name = "ADDR")]
-    #[arg(value_parser = address)]
+    #[arg(value_parser = address(8080))]
     pub listen: Option<SocketAddr>,
     /// Client addresses of nodes; one that answers is enough [default: 127.0.0.1:7379]
     #[arg(long, env = "CERIALIZER_NODES", value_name = "ADDR,..", value_delimiter = ',')]
@@ -42,6 +44,7 @@ pub struct Settings {
     pub node_password: Option<String>,
     /// Bytes of a value at most [default: 64m]
     #[arg(long, env = "CERIALIZER_BODY_BYTES_MAX", value_name = "BYTES")]
+    #[arg(value_parser = byte_count)]
     pub body_bytes_max: Option<ByteCount>,
     /// HTTP connections at most [default: 10000]
     #[arg(long, env = "CERIALIZER_CONNECTIONS_MAX", value_name = "N")]
@@ -106,12 +109,6 @@ impl Settings {
             drain: self.drain.or(lower.drain),
             log_level: self.log_level.or(lower.log_level),
         }
-    }
-
-    /// The word of every setting: flag without dashes, and key of the file.
-    pub(super) fn words() -> Vec<String> {
-        let command = Self::augment_args(clap::Command::new("settings"));
-        command.get_arguments().filter_map(|flag| flag.get_long()).map(str::to_owned).collect()
     }
 
     /// Whether the setting of this word takes several values.

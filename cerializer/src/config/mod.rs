@@ -2,14 +2,13 @@
 //!
 //! * [`flags`]: the words, once for flag, environment and file.
 //! * [`mod@file`]: the configuration file.
-//! * [`value`]: byte counts.
 //! * [`error`]: what is wrong, and what to do about it.
 
 pub mod error;
 pub mod file;
 pub mod flags;
 mod print;
-pub mod value;
+mod value;
 mod verify;
 
 use std::net::SocketAddr;
@@ -71,18 +70,6 @@ impl Config {
         let lower = flags.config.as_deref().map(file::read).transpose()?.unwrap_or_default();
         Self::of(flags.settings.over(lower))
     }
-}
-
-/// What clap has to say about a wrong command line, in one line without its "error: ".
-pub fn one_line(error: &clap::Error) -> String {
-    let text = error.to_string();
-    let lines = text.lines().map(str::trim);
-    let told: Vec<&str> = lines
-        .take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"))
-        .filter(|line| !line.is_empty())
-        .collect();
-    let joined = told.join(" ").replace(" tip: ", "; ");
-    joined.strip_prefix("error: ").unwrap_or(&joined).to_owned()
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
+use piccolo_program::byte_count::ByteCount;
 use toml::Value;
 
 use super::Config;
-use super::value::ByteCount;
 
 impl Config {
     /// As TOML, one key to a line. Secrets are not shown, only that there are some.

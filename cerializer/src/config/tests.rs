@@ -1,4 +1,6 @@
 use clap::{CommandFactory, FromArgMatches};
+use piccolo_program::config_file::words;
+use piccolo_program::exit::one_line;
 
 use super::*;
 
@@ -97,7 +99,7 @@ fn what_is_printed_gives_the_same_configuration_without_secrets() {
     std::fs::remove_file(&file).unwrap();
     assert_eq!(again, Ok(config));
     let secrets = ["token", "node-password"];
-    for word in Settings::words().iter().filter(|word| !secrets.contains(&word.as_str())) {
+    for word in words::<Settings>().iter().filter(|word| !secrets.contains(&word.as_str())) {
         assert!(printed.contains(&format!("{word} = ")), "{word}");
     }
 }
@@ -107,7 +109,7 @@ fn what_is_printed_gives_the_same_configuration_without_secrets() {
 fn the_guide_has_every_flag() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/rest.md");
     let page = std::fs::read_to_string(page).unwrap();
-    let words = [Settings::words(), vec!["config".into(), "print-config".into()]].concat();
+    let words = [words::<Settings>(), vec!["config".into(), "print-config".into()]].concat();
     for word in &words {
         assert!(page.contains(&format!("| `--{word}` |")), "no row for --{word}");
     }

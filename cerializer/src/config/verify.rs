@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use log::LevelFilter;
+use piccolo_program::value::{is_host_and_port, within};
 use piccolo_schema::limits::{HELLO_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Config;
@@ -108,17 +109,6 @@ fn nodes(given: Option<Vec<String>>) -> Result<Vec<String>, ConfigError> {
     }
 }
 
-/// Whether this can be resolved at all; an address of IPv6 has its brackets.
-fn is_host_and_port(node: &str) -> bool {
-    node.parse::<SocketAddr>().is_ok_and(|address| address.port() != 0)
-        || node.rsplit_once(':').is_some_and(|(host, port)| {
-            let host_fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-            !host.is_empty()
-                && host.bytes().all(host_fits)
-                && port.parse::<u16>().is_ok_and(|port| port != 0)
-        })
-}
-
 fn seconds(
     flag: &'static str,
     given: Option<u64>,
@@ -128,18 +118,4 @@ fn seconds(
     let seconds = given.unwrap_or(default);
     within(flag, seconds, lowest, SECONDS_MAX, "seconds")?;
     Ok(Duration::from_secs(seconds))
-}
-
-fn within(
-    flag: &'static str,
-    given: u64,
-    lowest: u64,
-    highest: u64,
-    unit: &'static str,
-) -> Result<(), ConfigError> {
-    if (lowest..=highest).contains(&given) {
-        Ok(())
-    } else {
-        Err(ConfigError::OutOfRange { flag, given, lowest, highest, unit })
-    }
 }

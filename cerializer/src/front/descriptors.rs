@@ -1,7 +1,7 @@
 //! Open files: every connection is one, to clients as to nodes. Clients must not use up those that
 //! nodes need, and usual shells allow 1024 until asked for more.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use piccolo_program::open_files;
 
 /// Descriptors for what is no HTTP connection and no body: those to a dozen nodes, and this
 /// program's own.
@@ -12,16 +12,7 @@ const RESERVE: u64 = 256;
 pub(super) fn provide(connections_max: u32, bodies_max: u32) -> u32 {
     let reserve = RESERVE + u64::from(bodies_max);
     let needed = u64::from(connections_max) + reserve;
-    let limit = getrlimit(Resource::Nofile);
-    let highest = limit.maximum.unwrap_or(u64::MAX);
-    let allowed = match limit.current {
-        Some(current) if current < needed => {
-            let raised = needed.min(highest);
-            let wish = Rlimit { current: Some(raised), maximum: limit.maximum };
-            if setrlimit(Resource::Nofile, wish).is_ok() { raised } else { current }
-        }
-        current => current.unwrap_or(u64::MAX),
-    };
+    let allowed = open_files::raise(needed).unwrap_or_else(|refused| refused.allowed);
     let fitting = fitting(connections_max, reserve, allowed);
     if fitting < connections_max {
         log::warn!(

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use log::LevelFilter;
+use piccolo_program::value::level;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use self::child::{Child, Plan};
@@ -18,7 +19,6 @@ use super::deadline::Deadline;
 use super::error::CliError;
 use super::http;
 use crate::config::Pin;
-use crate::config::value::level;
 use crate::plural::counted;
 
 /// Nodes at most: more say nothing that these do not, and each takes three ports.

@@ -14,7 +14,6 @@ pub mod error;
 pub mod http;
 pub mod leave;
 pub mod locate;
-pub mod logger;
 pub mod members;
 pub mod moves;
 pub mod recover;
@@ -27,8 +26,9 @@ mod units;
 use std::ffi::OsStr;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use piccolo_program::value::is_host_and_port;
 
-use crate::config::{ServeFlags, is_host_and_port};
+use crate::config::ServeFlags;
 
 pub use error::CliError;
 

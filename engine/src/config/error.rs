@@ -3,49 +3,19 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use piccolo_program::config_file::FileError;
+use piccolo_program::value::OutOfRange;
+
 use crate::plural::counted;
 
 /// Why a configuration was refused. Always the operator's to mend: print the one line, exit with
-/// [`ConfigError::EXIT_CODE`]; nothing was opened or started.
+/// [`piccolo_program::exit::USAGE`]; nothing was opened or started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The configuration file cannot be read.
-    #[error("cannot read {}: {reason} (--config names the file)", .file.display())]
-    Unreadable {
-        /// The file named by `--config`.
-        file: PathBuf,
-        /// What the system said.
-        reason: String,
-    },
-    /// The configuration file is longer than [`super::file::FILE_BYTES_MAX`].
-    #[error("{} is longer than {bytes_max} bytes: is it the right file?", .file.display())]
-    FileTooLong {
-        /// The file named by `--config`.
-        file: PathBuf,
-        /// Bytes allowed.
-        bytes_max: u64,
-    },
-    /// The configuration file is no TOML.
-    #[error("{} line {line}: {reason}", .file.display())]
-    NotToml {
-        /// The file named by `--config`.
-        file: PathBuf,
-        /// Line, from 1.
-        line: usize,
-        /// What the parser said.
-        reason: String,
-    },
-    /// The file holds a key that no flag is called by.
-    #[error("{}: unknown key \"{key}\": {hint}", .file.display())]
-    UnknownKey {
-        /// The file named by `--config`.
-        file: PathBuf,
-        /// The key as written.
-        key: String,
-        /// What the operator may have meant.
-        hint: String,
-    },
+    /// The configuration file is refused.
+    #[error(transparent)]
+    File(#[from] FileError),
     /// A key of the file has a value of a kind that no key takes.
     #[error(
         "{}: key \"{key}\" holds {found}: write a string, a whole number, true, false or a \
@@ -80,14 +50,6 @@ pub enum ConfigError {
         key: String,
         /// As given.
         given: bool,
-    },
-    /// The file holds a value that its flag would refuse.
-    #[error("{}: {reason}", .file.display())]
-    BadValue {
-        /// The file named by `--config`.
-        file: PathBuf,
-        /// What the flag says.
-        reason: String,
     },
     /// Neither `--create` nor `--join` was given.
     #[error(
@@ -211,19 +173,8 @@ pub enum ConfigError {
     #[error("--requirepass is empty: give a password, or leave the flag out")]
     EmptyPassword,
     /// A number out of its range.
-    #[error("--{flag} {given}: give {lowest} to {highest} {unit}")]
-    OutOfRange {
-        /// The flag.
-        flag: &'static str,
-        /// As given.
-        given: u64,
-        /// The lowest value allowed.
-        lowest: u64,
-        /// The highest value allowed.
-        highest: u64,
-        /// The unit, or what is counted.
-        unit: &'static str,
-    },
+    #[error(transparent)]
+    OutOfRange(#[from] OutOfRange),
     /// A list of cores that does not fit the number of shards.
     #[error(
         "--pin names {} for {}: name one core per shard, or leave --shards out",
@@ -257,9 +208,4 @@ fn unless_given(flags: [&str; 2]) -> &'static str {
     } else {
         ""
     }
-}
-
-impl ConfigError {
-    /// Exit code of a program that was called wrongly.
-    pub const EXIT_CODE: u8 = 2;
 }

@@ -1,19 +1,13 @@
-//! The configuration file: TOML, each key called as its flag. Its values go through the same
-//! parser as the flags', so that both are refused in the same words.
+//! The configuration file of a node: which kinds of values its keys take.
 
-use std::fs::File;
-use std::io::{ErrorKind, Read};
 use std::path::Path;
 
-use clap::{Args, Command, FromArgMatches};
-use toml::{Table, Value};
+use clap::{Args, Command};
+use piccolo_program::config_file::{self, FileError, scalar};
+use toml::Value;
 
 use super::error::ConfigError;
 use super::flags::Settings;
-
-/// Bytes of a configuration file at most: far above the longest list of seeds, far below what
-/// would hurt if `--config` named the wrong file.
-pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads the settings in `file`.
 ///
@@ -21,49 +15,20 @@ pub const FILE_BYTES_MAX: u64 = 1 << 20;
 ///
 /// A file that cannot be read or is no TOML, and the first key or value that no flag takes.
 pub fn read(file: &Path) -> Result<Settings, ConfigError> {
-    let mut text = String::new();
-    File::open(file)
-        .and_then(|opened| opened.take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
-        .map_err(|error| ConfigError::Unreadable {
+    let text = String::from_utf8(config_file::read(file)?).map_err(|_| FileError::Unreadable {
         file: file.to_owned(),
-        reason: match error.kind() {
-            ErrorKind::InvalidData => "it has to be saved as UTF-8".into(),
-            _ => error.to_string(),
-        },
+        reason: "it has to be saved as UTF-8".into(),
     })?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(ConfigError::FileTooLong { file: file.to_owned(), bytes_max: FILE_BYTES_MAX });
-    }
+    config_file::check_length(file, text.as_bytes())?;
     parse(file, &text)
 }
 
 /// Parses the `text` of `file`.
 fn parse(file: &Path, text: &str) -> Result<Settings, ConfigError> {
-    let table: Table = toml::from_str(text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        ConfigError::NotToml {
-            file: file.to_owned(),
-            line: before.matches('\n').count() + 1,
-            reason: error.message().replace('\n', " "),
-        }
-    })?;
-    let known = Settings::words();
-    let command = Settings::augment_args(Command::new("config").no_binary_name(true));
-    let mut flags = Vec::new();
-    for (key, value) in &table {
-        if !known.contains(key) {
-            return Err(unknown(file, key, &known));
-        }
-        flags.extend(as_flag(file, key, value, is_switch(&command, key))?);
-    }
-    command
-        .mut_args(|flag| flag.env(None::<&str>))
-        .try_get_matches_from(flags)
-        .and_then(|matches| Settings::from_arg_matches(&matches))
-        .map_err(|error| ConfigError::BadValue {
-            file: file.to_owned(),
-            reason: super::one_line(&error),
-        })
+    let command = Settings::augment_args(Command::new("settings"));
+    config_file::parse(file, text, "piccolo serve", |key, value| {
+        as_flag(file, key, value, is_switch(&command, key))
+    })
 }
 
 fn is_switch(command: &Command, key: &str) -> bool {
@@ -100,36 +65,15 @@ fn as_flag(
     Ok(Some(format!("--{key}={text}")))
 }
 
-fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Integer(number) => Some(number.to_string()),
-        _ => None,
-    }
-}
-
-fn unknown(file: &Path, key: &str, known: &[String]) -> ConfigError {
-    let plain = key.replace('_', "-").to_lowercase();
-    let similar = known.iter().find(|word| {
-        **word == plain || plain.len() > 2 && (word.starts_with(&plain) || plain.starts_with(*word))
-    });
-    ConfigError::UnknownKey {
-        file: file.to_owned(),
-        key: key.into(),
-        hint: similar.map_or_else(
-            || "keys are the flags of `piccolo serve --help`".into(),
-            |word| format!("did you mean \"{word}\"?"),
-        ),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
 
+    use piccolo_program::byte_count::ByteCount;
+    use piccolo_program::config_file::{FILE_BYTES_MAX, words};
+
     use super::*;
-    use crate::config::StartFlags;
-    use crate::config::value::{ByteCount, Pin};
+    use crate::config::{Pin, StartFlags};
 
     fn of(text: &str) -> Result<Settings, ConfigError> {
         parse(Path::new("p.toml"), text)
@@ -193,7 +137,7 @@ mod tests {
 
     #[test]
     fn true_and_false_are_refused_for_what_is_no_switch() {
-        for key in Settings::words().iter().filter(|key| *key != "create") {
+        for key in words::<Settings>().iter().filter(|key| *key != "create") {
             for value in ["true", "false"] {
                 let text = format!("{key} = {value}");
                 if text == "pin = false" {
@@ -229,7 +173,7 @@ mod tests {
     fn a_file_that_is_missing_or_too_long_or_no_text_is_refused() {
         let missing = PathBuf::from("/nonexistent/p.toml");
         let error = read(&missing).unwrap_err();
-        assert!(matches!(error, ConfigError::Unreadable { .. }), "{error}");
+        assert!(matches!(error, ConfigError::File(FileError::Unreadable { .. })), "{error}");
         assert!(error.to_string().starts_with("cannot read /nonexistent/p.toml: "), "{error}");
 
         let utf16 = std::env::temp_dir().join(format!("piccolo-utf16-{}", std::process::id()));
@@ -242,6 +186,6 @@ mod tests {
         std::fs::write(&long, vec![b'#'; FILE_BYTES_MAX as usize + 1]).unwrap();
         let error = read(&long).unwrap_err();
         std::fs::remove_file(&long).unwrap();
-        assert!(matches!(error, ConfigError::FileTooLong { .. }), "{error}");
+        assert!(matches!(error, ConfigError::File(FileError::TooLong { .. })), "{error}");
     }
 }

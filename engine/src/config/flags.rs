@@ -6,9 +6,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use log::LevelFilter;
+use piccolo_program::byte_count::ByteCount;
+use piccolo_program::value::{address, level, whole};
 
+use super::pin::Pin;
 use super::start::StartFlags;
-use super::value::{ByteCount, Pin, address, level, whole};
 use crate::shard::Acks;
 use crate::store::Policy;
 
@@ -37,26 +39,27 @@ pub struct Settings {
     #[arg(long, env = "PICCOLO_NAME")]
     pub name: Option<String>,
     /// Listen here for Redis clients, TCP [default: 127.0.0.1:7379]
-    #[arg(long, env = "PICCOLO_CLIENT", value_name = "ADDR", value_parser = address)]
+    #[arg(long, env = "PICCOLO_CLIENT", value_name = "ADDR", value_parser = address(7380))]
     pub client: Option<SocketAddr>,
     /// Listen here for clients of Redis Cluster, TCP [default: --client, port + 3]
-    #[arg(long, env = "PICCOLO_CLUSTER_CLIENT", value_name = "ADDR", value_parser = address)]
+    #[arg(long, env = "PICCOLO_CLUSTER_CLIENT", value_name = "ADDR", value_parser = address(7380))]
     pub cluster_client: Option<SocketAddr>,
     /// Listen here for other nodes, TCP and UDP [default: 127.0.0.1:7380]
-    #[arg(long, env = "PICCOLO_PEER", value_name = "ADDR", value_parser = address)]
+    #[arg(long, env = "PICCOLO_PEER", value_name = "ADDR", value_parser = address(7380))]
     pub peer: Option<SocketAddr>,
     /// Listen here for health checks and the admin API, HTTP [default: 127.0.0.1:7381]
-    #[arg(long, env = "PICCOLO_ADMIN", value_name = "ADDR", value_parser = address)]
+    #[arg(long, env = "PICCOLO_ADMIN", value_name = "ADDR", value_parser = address(7380))]
     pub admin: Option<SocketAddr>,
     /// Tell clients to come here [default: --client]
-    #[arg(long, env = "PICCOLO_ADVERTISE_CLIENT", value_name = "ADDR", value_parser = address)]
+    #[arg(long, env = "PICCOLO_ADVERTISE_CLIENT", value_name = "ADDR",
+          value_parser = address(7380))]
     pub advertise_client: Option<SocketAddr>,
     /// Tell cluster clients to come here [default: --cluster-client]
     #[arg(long, env = "PICCOLO_ADVERTISE_CLUSTER_CLIENT", value_name = "ADDR",
-          value_parser = address)]
+          value_parser = address(7380))]
     pub advertise_cluster_client: Option<SocketAddr>,
     /// Tell other nodes to come here [default: --peer]
-    #[arg(long, env = "PICCOLO_ADVERTISE_PEER", value_name = "ADDR", value_parser = address)]
+    #[arg(long, env = "PICCOLO_ADVERTISE_PEER", value_name = "ADDR", value_parser = address(7380))]
     pub advertise_peer: Option<SocketAddr>,
     /// Password that clients must give with AUTH
     #[arg(long, env = "PICCOLO_REQUIREPASS", value_name = "PASSWORD", hide_env_values = true)]
@@ -156,12 +159,6 @@ impl Settings {
             log_level: self.log_level.or(lower.log_level),
             data_dir: self.data_dir.or(lower.data_dir),
         }
-    }
-
-    /// The word of every setting: flag without dashes, and key of the file.
-    pub(super) fn words() -> Vec<String> {
-        let command = Self::augment_args(clap::Command::new("settings"));
-        command.get_arguments().filter_map(|flag| flag.get_long()).map(str::to_owned).collect()
     }
 
     /// Which of the names of environment variables look like those of settings, and are none.

@@ -3,7 +3,7 @@
 //! * [`flags`]: the words, once for flag, environment and file.
 //! * [`StartFlags`]: the three words that say how a node comes by its cluster.
 //! * [`mod@file`]: the configuration file.
-//! * [`value`]: byte counts and core lists.
+//! * [`Pin`]: where the shards' threads run.
 //! * [`error`]: what is wrong, and what to do about it.
 //!
 //! The guide's page `docs/guide/configuration.md` is checked against [`flags`] by a test.
@@ -11,9 +11,9 @@
 pub mod error;
 pub mod file;
 pub mod flags;
+mod pin;
 mod print;
 mod start;
-pub mod value;
 mod verify;
 
 use std::net::SocketAddr;
@@ -29,9 +29,8 @@ use crate::store::Policy;
 
 pub use error::ConfigError;
 pub use flags::{ServeFlags, Settings};
+pub use pin::Pin;
 pub use start::StartFlags;
-pub use value::Pin;
-pub(crate) use verify::is_host_and_port;
 
 /// How a node comes by its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,18 +141,6 @@ impl Config {
         let lower = flags.config.as_deref().map(file::read).transpose()?.unwrap_or_default();
         Self::of(flags.settings.over(lower), cores)
     }
-}
-
-/// What clap has to say about a wrong command line, in one line without its "error: ".
-pub fn one_line(error: &clap::Error) -> String {
-    let text = error.to_string();
-    let lines = text.lines().map(str::trim);
-    let told: Vec<&str> = lines
-        .take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"))
-        .filter(|line| !line.is_empty())
-        .collect();
-    let joined = told.join(" ").replace(" tip: ", "; ");
-    joined.strip_prefix("error: ").unwrap_or(&joined).to_owned()
 }
 
 #[cfg(test)]

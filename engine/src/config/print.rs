@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
+use piccolo_program::byte_count::ByteCount;
 use toml::Value;
 
-use super::value::ByteCount;
 use super::{Config, Start};
 
 impl Config {

@@ -4,8 +4,7 @@
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-
-use super::value::whole;
+use piccolo_program::value::whole;
 
 /// The flags as clap reads them, whoever said them.
 #[derive(Args, Debug)]

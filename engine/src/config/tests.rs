@@ -1,4 +1,6 @@
 use clap::{Command, FromArgMatches};
+use piccolo_program::config_file::words;
+use piccolo_program::exit::one_line;
 
 use super::*;
 
@@ -303,7 +305,7 @@ fn a_printed_configuration_has_every_key_but_no_password() {
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
     let both = printed + &config("--join a:1 --expect 1 --cluster-key k").to_toml();
     let hidden = ["requirepass", "data-dir"];
-    for word in Settings::words().iter().filter(|word| !hidden.contains(&word.as_str())) {
+    for word in words::<Settings>().iter().filter(|word| !hidden.contains(&word.as_str())) {
         assert!(both.contains(&format!("{word} = ")), "{word}");
     }
 }
@@ -317,7 +319,7 @@ fn told(line: &str) -> String {
 
 #[test]
 fn what_cannot_be_read_is_answered_with_an_example_that_can() {
-    let words = Settings::words();
+    let words = words::<Settings>();
     let texts = ["join", "name", "zone", "requirepass", "cluster-key", "data-dir", "create"];
     for word in words.iter().filter(|word| !texts.contains(&word.as_str())) {
         for wrong in ["30s", "-1", "1.5", "x", "99999999999999999999"] {
@@ -354,7 +356,7 @@ fn the_guide_has_every_flag() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/configuration.md");
     let page = std::fs::read_to_string(page).unwrap();
     let words: Vec<String> =
-        Settings::words().into_iter().chain(["config".into(), "print-config".into()]).collect();
+        words::<Settings>().into_iter().chain(["config".into(), "print-config".into()]).collect();
     for word in &words {
         let section = page.split(&format!("\n### `--{word}`\n")).nth(1);
         let section = section.unwrap_or_else(|| panic!("no section for --{word}"));

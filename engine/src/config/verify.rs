@@ -5,13 +5,15 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use log::LevelFilter;
+use piccolo_program::byte_count::ByteCount;
+use piccolo_program::value::{is_host_and_port, within};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::error::ConfigError;
 use super::flags::Settings;
+use super::pin::Pin;
 use super::start::StartFlags;
-use super::value::{ByteCount, Pin};
 use super::{Config, Start};
 use crate::shard::MoveBudget;
 
@@ -118,17 +120,6 @@ fn start(flags: &StartFlags) -> Result<Start, ConfigError> {
             }
         }
     }
-}
-
-/// Whether this can be resolved at all; an address of IPv6 has its brackets.
-pub(crate) fn is_host_and_port(seed: &str) -> bool {
-    seed.parse::<SocketAddr>().is_ok_and(|address| address.port() != 0)
-        || seed.rsplit_once(':').is_some_and(|(host, port)| {
-            let host_fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-            !host.is_empty()
-                && host.bytes().all(host_fits)
-                && port.parse::<u16>().is_ok_and(|port| port != 0)
-        })
 }
 
 struct Addresses {
@@ -269,18 +260,4 @@ fn seconds(flag: &'static str, given: Option<u64>, lowest: u64) -> Result<Durati
     let seconds = given.unwrap_or(30);
     within(flag, seconds, lowest, SECONDS_MAX, "seconds")?;
     Ok(Duration::from_secs(seconds))
-}
-
-fn within(
-    flag: &'static str,
-    given: u64,
-    lowest: u64,
-    highest: u64,
-    unit: &'static str,
-) -> Result<(), ConfigError> {
-    if (lowest..=highest).contains(&given) {
-        Ok(())
-    } else {
-        Err(ConfigError::OutOfRange { flag, given, lowest, highest, unit })
-    }
 }

@@ -4,7 +4,7 @@
 use std::os::fd::AsRawFd;
 
 use mio::net::TcpStream;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use piccolo_program::open_files;
 
 /// Files that clients leave to others: a node with four shards has 16 links with every other one
 /// like it, and the admin door takes 256 connections.
@@ -32,22 +32,14 @@ pub(super) struct Files {
 impl Files {
     /// Raises the soft limit of this process to what so many clients need, if it may.
     pub(super) fn allow(clients_max: u32, shards: u16) -> Self {
-        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        let wanted = wanted(clients_max, shards, maximum);
-        if current.is_none_or(|current| current >= wanted) {
-            return Self::of(current, shards);
-        }
-        match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
-            Ok(()) => Self::of(Some(wanted), shards),
-            Err(error) => {
-                log::warn!("the limit of open files cannot be raised to {wanted}: {error}");
-                Self::of(current, shards)
-            }
-        }
+        let limit = open_files::raise(needed(clients_max, shards)).unwrap_or_else(|refused| {
+            log::warn!("{refused}");
+            refused.allowed
+        });
+        Self::of(limit, shards)
     }
 
-    fn of(limit: Option<u64>, shards: u16) -> Self {
-        let limit = limit.unwrap_or(u64::MAX);
+    fn of(limit: u64, shards: u16) -> Self {
         Self { limit, spare: SPARE_MAX.min(limit / SPARE_PART), own: own(shards) }
     }
 
@@ -89,11 +81,10 @@ fn own(shards: u16) -> u64 {
     OWN + OWN_EACH_SHARD * u64::from(shards)
 }
 
-/// The soft limit that so many clients need, as far as the hard one allows. The spare files count
-/// twice: links that are open take numbers below those that are kept free for others.
-fn wanted(clients_max: u32, shards: u16, hard: Option<u64>) -> u64 {
-    let wanted = u64::from(clients_max) + 2 * SPARE_MAX + own(shards);
-    hard.map_or(wanted, |hard| hard.min(wanted))
+/// The soft limit that so many clients need. The spare files count twice: links that are open take
+/// numbers below those that are kept free for others.
+fn needed(clients_max: u32, shards: u16) -> u64 {
+    u64::from(clients_max) + 2 * SPARE_MAX + own(shards)
 }
 
 #[cfg(test)]
@@ -102,7 +93,7 @@ mod tests {
 
     /// What a node with two shards has under this hard limit.
     fn under(hard: Option<u64>, clients_max: u32) -> Files {
-        Files::of(Some(wanted(clients_max, 2, hard)), 2)
+        Files::of(needed(clients_max, 2).min(hard.unwrap_or(u64::MAX)), 2)
     }
 
     #[test]
@@ -112,7 +103,7 @@ mod tests {
             assert_eq!(files.clients_max(10_000), 10_000, "{hard:?}");
             assert_eq!(files.complaint(10_000), None);
         }
-        assert_eq!(Files::of(None, 2).clients_max(1_000_000), 1_000_000);
+        assert_eq!(Files::of(u64::MAX, 2).clients_max(1_000_000), 1_000_000);
     }
 
     #[test]

@@ -1,0 +1,159 @@
+//! The configuration file: TOML, each key called as its flag. Its values go through the same
+//! parser as the flags', so that both are refused in the same words.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Command};
+use toml::{Table, Value};
+
+use crate::exit::one_line;
+
+/// Bytes of a configuration file at most: far above the longest list of nodes, far below what
+/// would hurt if `--config` named the wrong file.
+pub const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Why a configuration file was refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FileError {
+    /// The configuration file cannot be read.
+    #[error("cannot read {}: {reason} (--config names the file)", .file.display())]
+    Unreadable {
+        /// The file named by `--config`.
+        file: PathBuf,
+        /// What the system said.
+        reason: String,
+    },
+    /// The configuration file is longer than [`FILE_BYTES_MAX`].
+    #[error("{} is longer than {bytes_max} bytes: is it the right file?", .file.display())]
+    TooLong {
+        /// The file named by `--config`.
+        file: PathBuf,
+        /// Bytes allowed.
+        bytes_max: u64,
+    },
+    /// The configuration file is no TOML.
+    #[error("{} line {line}: {reason}", .file.display())]
+    NotToml {
+        /// The file named by `--config`.
+        file: PathBuf,
+        /// Line, from 1.
+        line: usize,
+        /// What the parser said.
+        reason: String,
+    },
+    /// The file holds a key that no flag is called by.
+    #[error("{}: unknown key \"{key}\": {hint}", .file.display())]
+    UnknownKey {
+        /// The file named by `--config`.
+        file: PathBuf,
+        /// The key as written.
+        key: String,
+        /// What the operator may have meant.
+        hint: String,
+    },
+    /// The file holds a value that its flag would refuse.
+    #[error("{}: {reason}", .file.display())]
+    BadValue {
+        /// The file named by `--config`.
+        file: PathBuf,
+        /// What the flag says.
+        reason: String,
+    },
+}
+
+/// Reads `file`, as far as [`check_length`] needs to judge it.
+///
+/// # Errors
+///
+/// What the system says.
+pub fn read(file: &Path) -> Result<Vec<u8>, FileError> {
+    let mut bytes = Vec::new();
+    File::open(file)
+        .and_then(|opened| opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| FileError::Unreadable {
+            file: file.to_owned(),
+            reason: error.to_string(),
+        })?;
+    Ok(bytes)
+}
+
+/// Checks that the `bytes` from [`read`] are all of `file`.
+///
+/// # Errors
+///
+/// It has more than [`FILE_BYTES_MAX`].
+pub fn check_length(file: &Path, bytes: &[u8]) -> Result<(), FileError> {
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(FileError::TooLong { file: file.to_owned(), bytes_max: FILE_BYTES_MAX });
+    }
+    Ok(())
+}
+
+/// Parses the `text` of `file` into the settings that `program --help` lists. `as_flag` writes a
+/// known key and its value as a flag, or as none.
+///
+/// # Errors
+///
+/// A text that is no TOML, and the first key or value that no flag takes.
+pub fn parse<S: Args, E: From<FileError>>(
+    file: &Path,
+    text: &str,
+    program: &str,
+    as_flag: impl Fn(&str, &Value) -> Result<Option<String>, E>,
+) -> Result<S, E> {
+    let table: Table = toml::from_str(text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        FileError::NotToml {
+            file: file.to_owned(),
+            line: before.matches('\n').count() + 1,
+            reason: error.message().replace('\n', " "),
+        }
+    })?;
+    let known = words::<S>();
+    let mut flags = Vec::new();
+    for (key, value) in &table {
+        if !known.contains(key) {
+            return Err(unknown(file, key, &known, program).into());
+        }
+        flags.extend(as_flag(key, value)?);
+    }
+    S::augment_args(Command::new("config").no_binary_name(true))
+        .mut_args(|flag| flag.env(None::<&str>))
+        .try_get_matches_from(flags)
+        .and_then(|matches| S::from_arg_matches(&matches))
+        .map_err(|error| {
+            FileError::BadValue { file: file.to_owned(), reason: one_line(&error) }.into()
+        })
+}
+
+/// The word of every setting: flag without dashes, and key of the file.
+pub fn words<S: Args>() -> Vec<String> {
+    let command = S::augment_args(Command::new("settings"));
+    command.get_arguments().filter_map(|flag| flag.get_long()).map(str::to_owned).collect()
+}
+
+/// A string or a whole number as it would stand behind its flag.
+pub fn scalar(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Integer(number) => Some(number.to_string()),
+        _ => None,
+    }
+}
+
+fn unknown(file: &Path, key: &str, known: &[String], program: &str) -> FileError {
+    let plain = key.replace('_', "-").to_lowercase();
+    let similar = known.iter().find(|word| {
+        **word == plain || plain.len() > 2 && (word.starts_with(&plain) || plain.starts_with(*word))
+    });
+    FileError::UnknownKey {
+        file: file.to_owned(),
+        key: key.into(),
+        hint: similar.map_or_else(
+            || format!("keys are the flags of `{program} --help`"),
+            |word| format!("did you mean \"{word}\"?"),
+        ),
+    }
+}

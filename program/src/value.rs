@@ -1,0 +1,80 @@
+//! Values of settings as they are written: numbers, addresses and levels that are refused with an
+//! example of what is taken.
+
+use std::net::SocketAddr;
+use std::str::FromStr;
+
+use log::LevelFilter;
+
+/// A number out of its range.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("--{flag} {given}: give {lowest} to {highest} {unit}")]
+pub struct OutOfRange {
+    flag: &'static str,
+    given: u64,
+    lowest: u64,
+    highest: u64,
+    /// The unit, or what is counted.
+    unit: &'static str,
+}
+
+/// Checks the number that was given to `flag`; both bounds are allowed.
+///
+/// # Errors
+///
+/// It is out of that range.
+pub fn within(
+    flag: &'static str,
+    given: u64,
+    lowest: u64,
+    highest: u64,
+    unit: &'static str,
+) -> Result<(), OutOfRange> {
+    if (lowest..=highest).contains(&given) {
+        Ok(())
+    } else {
+        Err(OutOfRange { flag, given, lowest, highest, unit })
+    }
+}
+
+/// Reads whole numbers; `wanted` says what of, and gives an example.
+pub fn whole<T: FromStr>(
+    wanted: &'static str,
+) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static {
+    move |text| {
+        let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let number = plain.then(|| text.parse().ok()).flatten();
+        number.ok_or_else(|| format!("write a whole number of {wanted}"))
+    }
+}
+
+/// Reads addresses to listen on, or to tell others; the example has this port.
+pub fn address(
+    port: u16,
+) -> impl Fn(&str) -> Result<SocketAddr, String> + Clone + Send + Sync + 'static {
+    move |text| {
+        text.parse().map_err(|_| {
+            format!("write IP:PORT, such as 127.0.0.1:{port}; names are not looked up here")
+        })
+    }
+}
+
+/// Reads a level of the log.
+///
+/// # Errors
+///
+/// Which levels there are.
+pub fn level(text: &str) -> Result<LevelFilter, &'static str> {
+    text.parse().map_err(|_| "write off, error, warn, info, debug or trace, such as info")
+}
+
+/// Whether this can be resolved at all; an address of IPv6 has its brackets.
+pub fn is_host_and_port(text: &str) -> bool {
+    text.parse::<SocketAddr>().is_ok_and(|address| address.port() != 0)
+        || text.rsplit_once(':').is_some_and(|(host, port)| {
+            let host_fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+            !host.is_empty()
+                && host.bytes().all(host_fits)
+                && port.parse::<u16>().is_ok_and(|port| port != 0)
+        })
+}
