@@ -7,36 +7,27 @@ use piccolo_schema::time::UnixMillis;
 use crate::long::{Long, Stored};
 
 /// What a value is written from.
-pub(super) enum Value<'a, F> {
+pub(super) enum Value<'a> {
     /// These bytes.
     Copy(&'a [u8]),
-    /// So many zeros, then filled in.
-    Fill(usize, F),
     /// These bytes, which are not copied if there are many.
     Share(Long),
 }
 
-impl<F> Value<'_, F> {
+impl Value<'_> {
+    #[inline]
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Copy(bytes) => bytes.len(),
-            Self::Fill(bytes, _) => *bytes,
             Self::Share(bytes) => bytes.len(),
         }
     }
-}
 
-impl<F: FnOnce(&mut [u8])> Value<'_, F> {
     /// The value in memory of its own.
     #[cold]
     pub(super) fn hold(self) -> Stored {
         let value = match self {
             Self::Copy(bytes) => Bytes::copy_from_slice(bytes).into(),
-            Self::Fill(bytes, fill) => {
-                let mut value = vec![0; bytes];
-                fill(&mut value);
-                Bytes::from(value).into()
-            }
             Self::Share(value) => value,
         };
         Stored::from(value)
@@ -53,9 +44,9 @@ pub(super) enum Meta<'a> {
 }
 
 /// All of an entry but its key, to be written.
-pub(super) struct Content<'a, F> {
+pub(super) struct Content<'a> {
     pub(super) expires: Option<UnixMillis>,
     pub(super) version: Version,
     pub(super) meta: Meta<'a>,
-    pub(super) value: Value<'a, F>,
+    pub(super) value: Value<'a>,
 }

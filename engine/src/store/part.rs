@@ -148,12 +148,12 @@ impl Part {
 
     /// Puts a new entry into the bucket found for it.
     #[inline]
-    pub(super) fn put<F: FnOnce(&mut [u8])>(
+    pub(super) fn put(
         &mut self,
         vacant: Vacant,
         hash: u64,
         key: &[u8],
-        content: Content<'_, F>,
+        content: Content<'_>,
     ) -> usize {
         // A new entry has no uses yet.
         let rest = (hash >> 32) as u16 & !u16::from(USES_MAX);

@@ -43,12 +43,7 @@ unsafe impl Sync for Handle {}
 impl Handle {
     /// Allocates an entry. `rest` is kept for [`Self::rest`].
     #[inline]
-    pub(super) fn new<F: FnOnce(&mut [u8])>(
-        tag: u16,
-        rest: u16,
-        key: &[u8],
-        content: Content<'_, F>,
-    ) -> Self {
+    pub(super) fn new(tag: u16, rest: u16, key: &[u8], content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
         let meta = if let Meta::Set(bytes) = meta { bytes } else { &[] };
         assert!(meta.len() <= META_BYTES_MAX, "longer than any metadata");
@@ -77,7 +72,6 @@ impl Handle {
                 Value::Copy(bytes) => {
                     at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
                 }
-                Value::Fill(bytes, _) => at.add(shape.value_at()).write_bytes(0, *bytes),
                 Value::Share(bytes) => {
                     at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
                 }
@@ -96,15 +90,11 @@ impl Handle {
                 at.add(1).copy_from_nonoverlapping(meta.as_ptr(), meta.len());
             }
         }
-        let mut handle = Self(start.map_addr(|address| address | tag_bits(tag)));
-        if let Value::Fill(_, fill) = value {
-            fill(handle.value_mut());
-        }
-        handle
+        Self(start.map_addr(|address| address | tag_bits(tag)))
     }
 
     /// Allocates an entry for the same key in its place.
-    pub(super) fn replacement<F: FnOnce(&mut [u8])>(&self, content: Content<'_, F>) -> Self {
+    pub(super) fn replacement(&self, content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
         let meta = match meta {
             Meta::Keep => Meta::Set(self.meta()),
@@ -203,7 +193,7 @@ impl Handle {
 
     /// Whether [`Self::restamp`] and [`Self::rewrite`] can write this.
     #[inline]
-    pub(super) fn fits<F: FnOnce(&mut [u8])>(&self, content: &Content<'_, F>) -> bool {
+    pub(super) fn fits(&self, content: &Content<'_>) -> bool {
         let shape = self.shape();
         shape.value_bytes == content.value.len()
             && shape.expires == content.expires.is_some()
@@ -235,7 +225,7 @@ impl Handle {
 
     /// Writes value and metadata of the same lengths in place.
     #[inline]
-    pub(super) fn rewrite<F: FnOnce(&mut [u8])>(&mut self, meta: Meta<'_>, value: Value<'_, F>) {
+    pub(super) fn rewrite(&mut self, meta: Meta<'_>, value: Value<'_>) {
         if let Meta::Set(meta @ [_, ..]) = meta {
             self.meta_mut().copy_from_slice(meta);
         }
@@ -246,10 +236,6 @@ impl Handle {
         match value {
             Value::Copy(bytes) => to.copy_from_slice(bytes),
             Value::Share(bytes) => to.copy_from_slice(&bytes),
-            Value::Fill(_, fill) => {
-                to.fill(0);
-                fill(to);
-            }
         }
     }
 
@@ -477,13 +463,7 @@ mod tests {
 
     use super::*;
 
-    type Fill = fn(&mut [u8]);
-
-    fn content<'a>(
-        value: &'a [u8],
-        meta: &'a [u8],
-        expires: Option<UnixMillis>,
-    ) -> Content<'a, Fill> {
+    fn content<'a>(value: &'a [u8], meta: &'a [u8], expires: Option<UnixMillis>) -> Content<'a> {
         let (version, meta) = (Version::unpacked(7 << 40 | 9), Meta::Set(meta));
         Content { expires, version, meta, value: Value::Copy(value) }
     }
@@ -541,13 +521,13 @@ mod tests {
         assert!(!fits(b"new", b"html", Some(UnixMillis(3))));
         assert!(!fits(b"new", b"", None) && !fits(b"new", b"plain", None));
         handle.restamp(None, Version::ZERO.next());
-        handle.rewrite(Meta::Set(b"html"), Value::<Fill>::Copy(b"new"));
+        handle.rewrite(Meta::Set(b"html"), Value::Copy(b"new"));
         handle.set_tag(0xffff);
         assert_eq!((handle.start(), handle.tag(), handle.rest()), (place, 0xffff, 2));
         let version = Version::ZERO.next();
         let entry = Entry { key: b"key", value: b"new", meta: b"html", expires: None, version };
         assert_eq!(handle.entry(), entry);
-        handle.rewrite(Meta::Keep, Value::<Fill>::Copy(b"one"));
+        handle.rewrite(Meta::Keep, Value::Copy(b"one"));
         assert_eq!(handle.entry(), Entry { value: b"one", ..entry });
     }
 
@@ -561,15 +541,5 @@ mod tests {
             let cleared = kept.replacement(content(b"new", b"", None));
             assert_eq!((cleared.entry().meta, cleared.bytes()), (&b""[..], 12 + 6));
         }
-    }
-
-    #[test]
-    fn a_fill_that_panics_leaks_nothing_and_leaves_zeros() {
-        let made = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let value = Value::Fill(9, |_: &mut [u8]| panic!("on purpose"));
-            let (expires, version, meta) = (None, Version::ZERO, Meta::Set(b"m"));
-            drop(Handle::new(1, 2, b"key", Content { expires, version, meta, value }));
-        }));
-        assert!(made.is_err());
     }
 }

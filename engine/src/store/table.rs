@@ -123,7 +123,7 @@ impl SlotTable {
     #[inline]
     pub fn put(&mut self, hash: u64, entry: &Entry<'_>) -> bool {
         let Entry { key, value, meta, expires, version } = *entry;
-        let value = Value::<fn(&mut [u8])>::Copy(value);
+        let value = Value::Copy(value);
         self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
     }
 
@@ -138,7 +138,7 @@ impl SlotTable {
     /// Writes an entry as [`Self::put`] does, whose value is `value`: not copied if it is long.
     pub fn put_shared(&mut self, hash: u64, entry: &Entry<'_>, value: Bytes) -> bool {
         let Entry { key, meta, expires, version, value: _ } = *entry;
-        let value = Value::<fn(&mut [u8])>::Share(value.into());
+        let value = Value::Share(value.into());
         self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
     }
 
@@ -152,23 +152,7 @@ impl SlotTable {
         expires: Option<UnixMillis>,
         version: Version,
     ) -> bool {
-        let value = Value::<fn(&mut [u8])>::Copy(value);
-        self.write(hash, key, Content { expires, version, meta: Meta::Keep, value })
-    }
-
-    /// Writes an entry whose value of `value_bytes` zeros is then filled in by `fill`, with the
-    /// metadata of the one under the same key, if there is one. Returns whether there was.
-    #[inline]
-    pub fn put_with(
-        &mut self,
-        hash: u64,
-        key: &[u8],
-        value_bytes: usize,
-        expires: Option<UnixMillis>,
-        version: Version,
-        fill: impl FnOnce(&mut [u8]),
-    ) -> bool {
-        let value = Value::Fill(value_bytes, fill);
+        let value = Value::Copy(value);
         self.write(hash, key, Content { expires, version, meta: Meta::Keep, value })
     }
 
@@ -184,7 +168,7 @@ impl SlotTable {
         let there = self.parts.change(hash, |part| {
             let Ok(handle) = part.find(hash, key) else { return false };
             let value = match handle.held() {
-                Some(held) => Value::<fn(&mut [u8])>::Share(held.clone()),
+                Some(held) => Value::Share(held.clone()),
                 None => Value::Copy(handle.entry().value),
             };
             let content = Content { expires, version, meta: Meta::Keep, value };
@@ -380,12 +364,7 @@ impl SlotTable {
     }
 
     #[inline]
-    fn write<F: FnOnce(&mut [u8])>(
-        &mut self,
-        hash: u64,
-        key: &[u8],
-        content: Content<'_, F>,
-    ) -> bool {
+    fn write(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
         self.lower_first_expiry(hash, content.expires);
         let entry_bytes = &mut self.entry_bytes;
         let done = self.parts.change(hash, |part| match part.find(hash, key) {

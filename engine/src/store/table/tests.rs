@@ -31,8 +31,6 @@ enum Said {
     Share(Vec<u8>),
     /// Nothing: those there stay.
     Keep,
-    /// Nothing, and the value is filled in.
-    KeepFill,
 }
 
 #[derive(Clone, Debug)]
@@ -59,8 +57,7 @@ fn said() -> impl Strategy<Value = Said> {
     let meta_bytes = prop_oneof![8 => 0..4usize, 2 => 0..256usize, 1 => Just(255)];
     let meta = (meta_bytes, any::<u8>()).prop_map(|(bytes, byte)| vec![byte; bytes]);
     let (set, share) = (meta.clone().prop_map(Said::Set), meta.prop_map(Said::Share));
-    prop_oneof![4 => Just(Said::Set(Vec::new())), 4 => set, 3 => share, 3 => Just(Said::Keep),
-        3 => Just(Said::KeepFill)]
+    prop_oneof![4 => Just(Said::Set(Vec::new())), 4 => set, 3 => share, 6 => Just(Said::Keep)]
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -121,14 +118,10 @@ impl Pair {
                 self.table.put_shared(hash, &entry, Bytes::copy_from_slice(value))
             }
             Said::Keep => self.table.put_value(hash, key, &value, expires, version),
-            Said::KeepFill => self.table.put_with(hash, key, value.len(), expires, version, |to| {
-                assert!(to.iter().all(|byte| *byte == 0), "not zeros");
-                to.copy_from_slice(&value);
-            }),
         };
         let meta = match said {
             Said::Set(meta) | Said::Share(meta) => meta.clone(),
-            _ => self.model.get(key).map_or(Vec::new(), |held| held.meta.clone()),
+            Said::Keep => self.model.get(key).map_or(Vec::new(), |held| held.meta.clone()),
         };
         let held = Held { value, meta, expires, version };
         assert_eq!(there, self.model.insert(key.to_vec(), held).is_some());
@@ -377,7 +370,7 @@ fn longest_key_and_large_values_are_kept() {
         let key = vec![b'k'; 64 << 10];
         pair.put_plain(&key, vec![7; bytes], None);
         pair.check();
-        pair.put(&key, vec![8; bytes], Some(UnixMillis(9)), &Said::KeepFill);
+        pair.put(&key, vec![8; bytes], Some(UnixMillis(9)), &Said::Keep);
         pair.check();
         pair.put(&key, vec![9; bytes], None, &Said::Set(vec![5; 255]));
         pair.check();

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
     use crate::store::content::{Content, Meta, Value};
 
-    fn content(value: &[u8]) -> Content<'_, fn(&mut [u8])> {
+    fn content(value: &[u8]) -> Content<'_> {
         let (version, meta) = (Version::ZERO, Meta::Set(b""));
         Content { expires: None, version, meta, value: Value::Copy(value) }
     }
