@@ -5,45 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
-use super::status::{MemberState, MemberStatus, Status};
-
-/// How one node is, as it last said itself.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeHealth {
-    /// Its stable name.
-    pub name: String,
-    /// Whether it has every slot that is meant for it.
-    pub ready: bool,
-    /// Slots that it leads, with a majority of their copies.
-    pub slots_led: u32,
-    /// Those of them with fewer live copies than asked for.
-    pub slots_short_of_copies: u32,
-    /// Slots that have lost their majority, and would go on here with `piccolo recover`.
-    pub slots_without_majority: u32,
-    /// Keys that it has in those.
-    pub keys_without_majority: u64,
-    /// Slots that it moves to others.
-    pub moves: MovesHealth,
-    /// Keys in the slots that it leads.
-    pub keys: u64,
-    /// Bytes that entries take in it.
-    pub memory_used_bytes: u64,
-    /// Bytes that they may take; 0 for no limit.
-    pub memory_limit_bytes: u64,
-}
-
-/// How far moves of slots are.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MovesHealth {
-    /// Slots that are to move yet.
-    pub slots_left: u32,
-    /// Slots moved since the first of these.
-    pub slots_done: u32,
-    /// Bytes sent for them.
-    pub bytes_done: u64,
-    /// Seconds until the last of them has moved, about; none if nothing moves or nothing is known.
-    pub seconds_left: Option<u32>,
-}
+use super::status::{MemberState, MemberStatus, MovesHealth, NodeHealth, Status};
 
 /// What `GET /v1/cluster/moves` answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,18 +108,5 @@ impl MovesReply {
         let nodes: BTreeMap<_, _> = busy.map(|node| (node.name.clone(), node.moves)).collect();
         let total = nodes.values().copied().reduce(MovesHealth::and).unwrap_or_default();
         Self { paused: status.moves_paused, total, nodes }
-    }
-}
-
-impl MovesHealth {
-    /// Of two nodes together: they move at the same time.
-    fn and(self, other: Self) -> Self {
-        Self {
-            slots_left: self.slots_left + other.slots_left,
-            slots_done: self.slots_done + other.slots_done,
-            bytes_done: self.bytes_done + other.bytes_done,
-            // Who has only just begun cannot tell yet.
-            seconds_left: self.seconds_left.max(other.seconds_left),
-        }
     }
 }

@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::listener::Limits;
+use super::limits::Limits;
 use super::reply::last_words;
 
 /// What a socket and whoever answers on it know of each other.

@@ -5,11 +5,11 @@ use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::health::{ClusterReply, NodeHealth};
-use super::reply::{Reply, json, problem};
+use super::health::ClusterReply;
+use super::query::percent_decoded;
+use super::reply::{Reply, busy, json, problem};
 use super::requests::{AdminRequest, Requests};
-use super::routes::{busy, percent_decoded};
-use super::status::{MemberState, Status};
+use super::status::{MemberState, NodeHealth, Status};
 
 /// What `GET /v1/cluster/recovery` answers: what giving up the dead for good would come to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -49,6 +49,11 @@ pub fn method_not_allowed(allow: &'static str) -> Reply {
     reply
 }
 
+/// The reactor has no room for another request.
+pub(super) fn busy() -> Reply {
+    problem(StatusCode::SERVICE_UNAVAILABLE, "the node is busy: ask again")
+}
+
 /// A text of this media type.
 pub fn text(kind: &'static str, body: String) -> Reply {
     whole(StatusCode::OK, kind, body.into())

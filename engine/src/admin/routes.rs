@@ -9,8 +9,9 @@ use serde_json::json;
 
 use super::health::{ClusterReply, MovesReply};
 use super::metrics::Metrics;
+use super::query::percent_decoded;
 use super::recovery::RecoveryReply;
-use super::reply::{Reply, json, method_not_allowed, problem};
+use super::reply::{Reply, busy, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
 use super::status::{MemberState, RangeStatus, Status};
 use super::{discovery, host, recovery};
@@ -234,37 +235,4 @@ fn remove(encoded: &str, query: Option<&str>, status: &Status, requests: &Reques
         return busy();
     }
     json(StatusCode::ACCEPTED, &json!({ "removing": name }))
-}
-
-pub(super) fn busy() -> Reply {
-    problem(StatusCode::SERVICE_UNAVAILABLE, "the node is busy: ask again")
-}
-
-/// The bytes that `text` stands for; a plus stands for itself (RFC 3986).
-pub(super) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        let decoded = if byte == b'%' {
-            let mut digit = || char::from(rest.next()?).to_digit(16);
-            (digit()? << 4 | digit()?) as u8
-        } else {
-            byte
-        };
-        bytes.push(decoded);
-    }
-    Some(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn percent_decoding_gives_bytes_or_nothing() {
-        assert_eq!(percent_decoded("a%20b+%ff%00"), Some(b"a b+\xff\x00".to_vec()));
-        for bad in ["%", "%2", "%zz", "a%2"] {
-            assert_eq!(percent_decoded(bad), None, "{bad}");
-        }
-    }
 }

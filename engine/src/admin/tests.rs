@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::health::{MovesHealth, NodeHealth};
-use super::status::{Counts, MemberState, MemberStatus, RangeStatus, ShardStatus, SlotRangeStatus};
+use super::status::{
+    Counts, MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ShardStatus,
+    SlotRangeStatus,
+};
 use super::*;
 use crate::cli::http::{self, Answer};
 use crate::shard::Shared;

@@ -10,7 +10,8 @@ use super::error::CliError;
 use super::table::Table;
 use super::units::{bytes, time};
 use super::{AskFlags, Output, http, write_json};
-use crate::admin::health::{MovesHealth, MovesReply};
+use crate::admin::health::MovesReply;
+use crate::admin::status::MovesHealth;
 use crate::plural::counted;
 
 /// How often the node is asked whether it has done so.

@@ -9,8 +9,8 @@ use super::moves::described;
 use super::table::Table;
 use super::units::bytes;
 use super::{AskFlags, Output, http, write_json};
-use crate::admin::health::{ClusterReply, NodeHealth};
-use crate::admin::status::{MemberState, MemberStatus};
+use crate::admin::health::ClusterReply;
+use crate::admin::status::{MemberState, MemberStatus, NodeHealth};
 use crate::plural::{counted, names_and};
 
 /// Percent of `--max-memory` from which on an operator should know: writes are refused at 100.

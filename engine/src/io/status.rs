@@ -8,9 +8,9 @@ use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use crate::admin::Status;
-use crate::admin::health::{MovesHealth, NodeHealth};
 use crate::admin::status::{
-    Counts, MemberState, MemberStatus, RangeStatus, ShardStatus, SlotRangeStatus,
+    Counts, MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ShardStatus,
+    SlotRangeStatus,
 };
 use crate::node::{Moved, Node, Progress, ToMove};
 use crate::shard::{Gauge, Shared};

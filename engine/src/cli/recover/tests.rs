@@ -1,8 +1,7 @@
 use std::io::Cursor;
 
 use super::*;
-use crate::admin::health::NodeHealth;
-use crate::admin::status::MemberState;
+use crate::admin::status::{MemberState, NodeHealth};
 use crate::admin::{AdminRequest, Status};
 use crate::cli::tests::{ask, changing_node, node, status};
 

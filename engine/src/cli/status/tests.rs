@@ -1,6 +1,6 @@
 use super::*;
 use crate::admin::Status;
-use crate::admin::health::MovesHealth;
+use crate::admin::status::MovesHealth;
 use crate::cli::tests::{ask, node, shown, status};
 
 /// Anna and Ben lead half of the slots each, and all is well.
