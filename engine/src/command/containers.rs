@@ -2,12 +2,12 @@
 //! container and a bar, as in Redis 7.
 
 use super::object;
+use super::row::{SUBCOMMANDS, behind, commands};
 use super::spec::Place::{Session, Slot};
 use super::spec::SessionCommand::{
     Client, Cluster, Command as CommandDetails, Config, Configure, Help, Latency, Slowlog,
 };
 use super::spec::{Command, Flags, Group, KeySpec};
-use super::table::{SUBCOMMANDS, behind, commands};
 
 /// CLIENT
 pub(super) const CLIENT: &[Command] = commands! {

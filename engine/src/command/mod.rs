@@ -14,9 +14,11 @@ mod counters;
 mod expiry;
 mod long_double;
 mod many;
+mod missing;
 mod object;
 mod options;
 mod rename;
+mod row;
 pub(crate) mod run;
 mod slot;
 mod strings;
@@ -24,6 +26,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use missing::missing;
 pub use registry::{all, find, find_full, find_internal, is_told_by_name, resolve, with_key};
 pub use spec::{Command, Handler, Merge, Place, Refuse, SessionCommand, Sweep};
 

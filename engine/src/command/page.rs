@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::missing::MISSING;
 use super::registry::all;
 use super::spec::{Command, Flags, Group, Place};
 
@@ -82,77 +83,6 @@ const NOTES: &[(&str, &str)] = &[
     ("watch", "A key that is not there may be set and deleted again unseen."),
 ];
 
-/// What is told of types of values that there are not.
-const STRINGS_ALONE: &str = "Values are strings here";
-
-/// The commands of Redis 7.0 that there are not, by the group that Redis has them in, and what a
-/// client that calls one is told beside.
-const MISSING: &[(&str, &str, &str)] = &[
-    ("bitmap", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit", STRINGS_ALONE),
-    (
-        "generic",
-        "dump migrate move restore sort sort_ro",
-        "See the commands that there are: COMMAND LIST",
-    ),
-    (
-        "geo",
-        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
-         georadiusbymember_ro geosearch geosearchstore",
-        STRINGS_ALONE,
-    ),
-    (
-        "hash",
-        "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan \
-         hset hsetnx hstrlen hvals",
-        STRINGS_ALONE,
-    ),
-    ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", STRINGS_ALONE),
-    (
-        "list",
-        "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush \
-         lpushx lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
-        STRINGS_ALONE,
-    ),
-    (
-        "pubsub",
-        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe \
-         unsubscribe",
-        "There are no channels here",
-    ),
-    (
-        "scripting",
-        "eval eval_ro evalsha evalsha_ro fcall fcall_ro function script",
-        "There are no scripts here: most can be SET with NX or IFEQ, DELIFEQ, INCR, or MULTI",
-    ),
-    (
-        "server",
-        "acl bgrewriteaof bgsave debug failover lastsave lolwut module monitor psync replconf \
-         replicaof restore-asking role save slaveof swapdb sync",
-        "See the commands that there are: COMMAND LIST",
-    ),
-    (
-        "set",
-        "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember \
-         smove spop srandmember srem sscan sunion sunionstore",
-        STRINGS_ALONE,
-    ),
-    (
-        "sorted-set",
-        "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard \
-         zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex \
-         zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore \
-         zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
-        STRINGS_ALONE,
-    ),
-    (
-        "stream",
-        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
-         xrevrange xsetid xtrim",
-        STRINGS_ALONE,
-    ),
-    ("string", "lcs", "See the commands that there are: COMMAND LIST"),
-];
-
 const HEAD: &str = "\
 # Commands
 
@@ -206,18 +136,6 @@ pub fn page() -> String {
     text
 }
 
-/// The commands of Redis 7.0 that there are not.
-pub fn missing() -> impl Iterator<Item = &'static str> {
-    MISSING.iter().flat_map(|(_, names, _)| names.split(' '))
-}
-
-/// What to tell a client that calls a command of Redis that there is not.
-pub(super) fn instead(name: &[u8]) -> &'static str {
-    let has = |names: &&str| names.split(' ').any(|one| name.eq_ignore_ascii_case(one.as_bytes()));
-    let group = MISSING.iter().find(|(_, names, _)| has(names));
-    group.map_or("", |(_, _, instead)| instead)
-}
-
 fn write_row(command: &Command, text: &mut String) {
     // HELP says nothing that is not here, and a container does nothing itself.
     if !command.is_called() || command.name.ends_with("|help") {
@@ -256,7 +174,7 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::find_full;
+    use crate::command::{find_full, missing};
 
     #[test]
     fn every_note_is_about_a_command() {

@@ -2,7 +2,7 @@
 
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
-use super::page;
+use super::missing;
 use super::spec::{Command, Place, Refuse};
 use super::table::{CLIENT, INTERNAL};
 use crate::resp::Args;
@@ -124,7 +124,7 @@ fn unknown(args: &Args<'_>) -> Refuse {
         arguments.extend(["'", &cut(argument, room), "' "]);
     }
     // Only a command that Redis has is told more of: the text is that of Redis otherwise.
-    arguments += page::instead(args.get(0));
+    arguments += missing::instead(args.get(0));
     Refuse::Unknown { name: cut(args.get(0), ECHO_BYTES_MAX), arguments }
 }
 

@@ -1,6 +1,7 @@
 //! Every command, as a table. Names, arities, flags and positions of keys are those of Redis 7,
 //! from which clients learn how to route.
 
+use super::row::{SUBCOMMANDS, behind, commands};
 use super::spec::Merge::{Ok, Sum, Values};
 use super::spec::Place::{Container, Session, Slot, Split};
 use super::spec::SessionCommand::{
@@ -10,29 +11,6 @@ use super::spec::SessionCommand::{
 use super::spec::Sweep::{DbSize, FlushAll, Keys, RandomKey, Scan};
 use super::spec::{Command, Flags, Group, KeySpec, Place};
 use super::{containers, counters, expiry, many, native, rename, slot, strings};
-use crate::measures::calls;
-
-/// One command per row, numbered as they stand: name, arity, flags, (first key, last key, step),
-/// group, the version that had it first, place, summary.
-macro_rules! commands {
-    (numbers from $number:expr;
-        $($name:literal $arity:literal [$($flag:ident)*]
-            ($first:literal $last:literal $step:literal)
-            $group:ident $since:literal $place:expr, $summary:literal;)*) => {
-        &$crate::command::table::numbered($number, [$(Command {
-            name: $name,
-            number: 0,
-            arity: $arity,
-            flags: Flags(0 $(| Flags::$flag.0)*),
-            keys: KeySpec { first: $first, last: $last, step: $step },
-            group: Group::$group,
-            since: $since,
-            summary: $summary,
-            place: $place,
-        }),*])
-    };
-}
-pub(super) use commands;
 
 /// What clients can call.
 pub(super) const CLIENT: &[Command] = commands! {
@@ -218,29 +196,4 @@ pub(super) const INTERNAL: &[Command] = commands! {
         "Set when an entry ends under a condition";
 };
 
-/// Numbers from here on are not those of rows.
-const NUMBERS: usize = calls::RESERVED as usize;
-
-/// Where the numbers of subcommands begin, which cannot know how many commands there are.
-pub(super) const SUBCOMMANDS: usize = 128;
-
 const _: () = assert!(behind(INTERNAL) <= SUBCOMMANDS);
-
-/// The same commands with numbers from `first` on.
-pub(super) const fn numbered<const N: usize>(
-    first: usize,
-    mut commands: [Command; N],
-) -> [Command; N] {
-    assert!(first + N <= NUMBERS);
-    let mut at = 0;
-    while at < N {
-        commands[at].number = (first + at) as u8;
-        at += 1;
-    }
-    commands
-}
-
-/// The number behind those of these commands.
-pub(super) const fn behind(commands: &[Command]) -> usize {
-    commands[commands.len() - 1].number as usize + 1
-}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-use super::peer::Peer;
+use super::peer::{Ask, Peer};
 use super::{Bond, Bonds};
 
 /// Whom this node sends heartbeats to.
@@ -32,16 +32,6 @@ pub(crate) struct Heartbeat {
     pub(crate) to: NodeId,
     pub(crate) address: SocketAddr,
     pub(crate) ask: Ask,
-}
-
-/// What a heartbeat asks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Ask {
-    pub(crate) sent: Moment,
-    /// For support; else only for an answer.
-    pub(crate) supports: bool,
-    /// It says how this node is, too: that is news there.
-    pub(crate) tells: bool,
 }
 
 impl Heartbeats {

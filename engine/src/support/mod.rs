@@ -20,7 +20,8 @@ use piccolo_ring::group::Support;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-pub(crate) use heartbeats::{Ask, Heartbeat, Heartbeats};
+pub(crate) use heartbeats::{Heartbeat, Heartbeats};
+pub(crate) use peer::Ask;
 use word::Word;
 
 /// How long a support lasts after the heartbeat that asked for it has come.

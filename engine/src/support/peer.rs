@@ -6,7 +6,6 @@ use std::time::Duration;
 use piccolo_schema::time::Moment;
 
 use super::SUPPORT;
-use super::heartbeats::Ask;
 
 /// Time from a question that was answered to the next: half of what a lease lasts is left then.
 const EVERY: Duration = Duration::from_millis(400);
@@ -18,6 +17,16 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// How much later one of the two asks: it is asked before, and asks along with its answer, so that
 /// three datagrams do what would take four.
 const YIELD: Duration = Duration::from_millis(50);
+
+/// What a heartbeat asks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Ask {
+    pub(crate) sent: Moment,
+    /// For support; else only for an answer.
+    pub(crate) supports: bool,
+    /// It says how this node is, too: that is news there.
+    pub(crate) tells: bool,
+}
 
 /// What this node remembers of its questions to another.
 #[derive(Clone, Copy, Debug)]

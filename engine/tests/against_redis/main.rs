@@ -217,7 +217,7 @@ fn encodings_are_those_of_redis() {
 fn the_guide_names_what_is_missing() {
     let redis = Redis::start("missing");
     let list = redis.connect().ask_line("COMMAND LIST");
-    let missing: Vec<&str> = command::page::missing().collect();
+    let missing: Vec<&str> = command::missing().collect();
     for name in value::array_items(&list).expect("names") {
         let name = value::bulk(name).expect("a name");
         if name.contains(&b'|') {
