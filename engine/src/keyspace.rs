@@ -1,19 +1,21 @@
 //! One slot as a command sees it: entries that live, and changes that get numbered and kept for
 //! those who follow.
 
+mod bulk;
+mod changes;
+
 use std::ops::Range;
 
 use piccolo_schema::ids::Version;
-use piccolo_schema::limits::{CHANGE_BYTES_MAX, VALUE_BYTES_MAX};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
 use crate::lender::Lender;
 use crate::long::Long;
-use crate::store::record::{Patch, Record};
+use crate::store::record::Record;
 use crate::store::{Entry, HELD_BYTES_MIN, KeyHasher, Policy, SlotTable};
 
-/// Bytes of a value from which on those who follow are told only what has changed in it.
-const PATCHED_BYTES_MIN: usize = 256;
+pub use changes::Changes;
 
 /// A key with its hash, computed once per command.
 #[derive(Clone, Copy, Debug)]
@@ -22,39 +24,6 @@ pub struct Key<'a> {
     pub bytes: &'a [u8],
     /// Of the cluster's [`KeyHasher`].
     pub hash: u64,
-}
-
-/// What a command changed, as records, with the hash of each record's key: a snapshot under way
-/// needs only those behind its cursor.
-#[derive(Debug, Default)]
-pub struct Changes {
-    /// Records, one behind the other.
-    pub records: Vec<u8>,
-    /// Hash and place of each record. A [`Record::Clear`] has the hash 0.
-    pub spans: Vec<(u64, Range<usize>)>,
-    /// There were more than [`CHANGE_BYTES_MAX`], and they are not kept.
-    pub too_long: bool,
-}
-
-impl Changes {
-    fn push(&mut self, hash: u64, record: &Record<'_>) {
-        if self.too_long {
-            return;
-        }
-        let start = self.records.len();
-        record.write(&mut self.records);
-        self.spans.push((hash, start..self.records.len()));
-        if self.records.len() > CHANGE_BYTES_MAX {
-            *self = Self { too_long: true, ..Self::default() };
-        }
-    }
-
-    /// Makes room for the next.
-    pub fn clear(&mut self) {
-        self.records.clear();
-        self.spans.clear();
-        self.too_long = false;
-    }
 }
 
 /// Keys that were looked for.
@@ -247,19 +216,6 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Deletes entries that have ended, as changes, looking at about `entries_max` from where the
-    /// last sweep stopped. Returns how many it looked at, and how many of them it deleted.
-    pub fn sweep(&mut self, entries_max: usize) -> (usize, usize) {
-        let mut ended: Vec<(u64, Vec<u8>)> = Vec::new();
-        let seen = self.table.sweep_expired(&self.hasher, self.now, entries_max, |hash, key| {
-            ended.push((hash, key.to_vec()));
-        });
-        for (hash, key) in &ended {
-            self.expire(Key { bytes: key, hash: *hash });
-        }
-        (seen, ended.len())
-    }
-
     /// Writes an entry without metadata.
     #[inline]
     pub fn put(&mut self, key: Key<'_>, value: &[u8], expires: Option<UnixMillis>) {
@@ -349,71 +305,10 @@ impl<'a> Keyspace<'a> {
         there
     }
 
-    /// Deletes entries, named by hash and key, to make room, as changes. Returns how many of them
-    /// lived. One that was given no end since it was named stays, if `policy` leaves those alone.
-    pub fn evict<'k>(
-        &mut self,
-        policy: Policy,
-        victims: impl Iterator<Item = (u64, &'k [u8])>,
-    ) -> usize {
-        self.set_reading(false);
-        let mut evicted = 0;
-        for (hash, bytes) in victims {
-            let key = Key { bytes, hash };
-            let stays = |entry: Entry<'_>| policy.is_volatile() && entry.expires.is_none();
-            if !self.look(key).is_some_and(stays) {
-                evicted += usize::from(self.remove(key));
-            }
-        }
-        evicted
-    }
-
     /// Deletes the entry under `key`, as a change even if there is none: the version told for it
     /// is nobody else's then.
     pub fn forget(&mut self, key: Key<'_>) {
         self.remove_stored(key);
-    }
-
-    /// Deletes every entry; the table that held them is returned, to be dropped in steps.
-    pub fn clear(&mut self) -> SlotTable {
-        let old = std::mem::take(self.table);
-        if !old.is_empty() {
-            self.changed(0, &Record::Clear);
-        }
-        old
-    }
-
-    /// Deletes every entry; the table that held them is kept for [`Self::take_cleared`].
-    pub fn clear_and_keep(&mut self) {
-        let old = self.clear();
-        if !old.is_empty() {
-            self.cleared.push(old);
-        }
-    }
-
-    /// The tables emptied in this execution, one per time, to be dropped in steps.
-    pub fn take_cleared(&mut self) -> Vec<SlotTable> {
-        std::mem::take(&mut self.cleared)
-    }
-
-    /// Visits (hash, key) of live entries in the order of their hash, from the first whose hash
-    /// is at least `from`, until `visit` returns false or about `entries_max` entries, ended ones
-    /// included, were looked at. Entries of equal hash are visited together even then. Returns
-    /// the hash to go on from, `None` at the end.
-    pub fn walk(
-        &self,
-        from: u64,
-        entries_max: usize,
-        mut visit: impl FnMut(u64, &[u8]) -> bool,
-    ) -> Option<u64> {
-        let (mut seen, mut go_on) = (0, true);
-        self.table.walk_in_steps(&self.hasher, from, |hash, entry| {
-            seen += 1;
-            if entry.expires.is_none_or(|at| at > self.now) {
-                go_on &= visit(hash, entry.key);
-            }
-            go_on && seen < entries_max
-        })
     }
 
     #[inline]
@@ -428,36 +323,5 @@ impl<'a> Keyspace<'a> {
     fn remove_stored(&mut self, key: Key<'_>) {
         self.table.remove(key.hash, key.bytes);
         self.changed(key.hash, &Record::Delete(key.bytes));
-    }
-
-    #[inline]
-    fn changed(&mut self, hash: u64, record: &Record<'_>) {
-        self.dirty = true;
-        if let Some(changes) = &mut self.changes {
-            changes.push(hash, record);
-        }
-    }
-
-    /// The entry was there before, and only this part of its value is new.
-    fn changed_in_part(&mut self, key: Key<'_>, part: Range<usize>) {
-        self.dirty = true;
-        let Some(changes) = &mut self.changes else { return };
-        let Some(entry) = self.table.get(key.hash, key.bytes) else { return };
-        if entry.value.len() < PATCHED_BYTES_MIN {
-            return changes.push(key.hash, &Record::Put(entry));
-        }
-        let Entry { key: name, value, expires, version, .. } = entry;
-        let (offset, bytes) = (part.start, &value[part]);
-        changes
-            .push(key.hash, &Record::Patch(Patch { key: name, offset, bytes, expires, version }));
-    }
-
-    fn changed_as_stored(&mut self, key: Key<'_>) {
-        self.dirty = true;
-        if let Some(changes) = &mut self.changes
-            && let Some(entry) = self.table.get(key.hash, key.bytes)
-        {
-            changes.push(key.hash, &Record::Put(entry));
-        }
     }
 }

@@ -1,36 +1,33 @@
 //! The reactor: takes in connections and datagrams, drives the node, tells the shards.
 
 mod arrivals;
+mod datagrams;
 mod orders;
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
-use piccolo_gossip::{Config as GossipConfig, Gossip, Keys, Me, Reject, Start as GossipStart};
-use piccolo_schema::features;
-use piccolo_schema::ids::{ClusterId, NodeId};
-use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, PROTOCOL};
+use piccolo_gossip::Keys;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-use super::clock::{self, Clock};
+use super::clock::Clock;
 use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::handoff::{Handoff, Wiring};
-use super::key_file;
 use super::listeners::{LISTENERS, Sockets};
 use super::pin::Pinning;
 use super::resolver::Resolver;
 use super::signals::Signals;
 use super::status::{self, RouteTable};
-use super::strangers::{Stand, Strangers};
+use super::strangers::Strangers;
 use crate::admin::status::Counts;
 use crate::admin::{Requests, Status, View};
-use crate::config::{Config, Start};
+use crate::config::Config;
 use crate::node::{Node, NodeAction, NodeConfig, Observed, Progress, Stop};
 use crate::seldom::Seldom;
 use crate::shard::{Control, Shared};
@@ -45,9 +42,6 @@ const LOOK: Duration = Duration::from_millis(50);
 
 /// Time that the last replies to clients have to get out.
 const LAST_WORDS: Duration = Duration::from_secs(2);
-
-/// Datagrams taken in at once at most.
-const DATAGRAMS_MAX: usize = 1024;
 
 /// The reactor of a node; its thread is the process's first.
 #[derive(Debug)]
@@ -119,7 +113,7 @@ impl Reactor {
         // that it holds.
         let signals = Signals::watch(registry, SIGNALS, HANGUPS).map_err(ServeError::System)?;
         let now = clock.now();
-        let (mut gossip, seeds) = gossip(config, me, now)?;
+        let (mut gossip, seeds) = datagrams::gossip(config, me, now)?;
         let fingerprints = keys.as_ref().map(Keys::fingerprints).unwrap_or_default();
         gossip.set_keys(keys);
         let node_config = NodeConfig { down_grace: config.down_grace };
@@ -204,53 +198,6 @@ impl Reactor {
             panic!("the system's event queue failed: {error}");
         }
         self.bell.awake();
-    }
-
-    fn receive(&mut self) {
-        let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
-        for _ in 0..DATAGRAMS_MAX {
-            match self.sockets.gossip.recv_from(&mut buffer) {
-                Ok((bytes, from)) => {
-                    // Read anew: a support must not seem to begin before it was asked for.
-                    let now = self.clock.now().moment;
-                    if let Err(reject) = self.node.receive(now, from, &buffer[..bytes]) {
-                        self.tell_of_reject(now, from, &reject);
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                // An earlier datagram found nobody: the system says so here.
-                Err(error) => log::debug!("receiving: {error}"),
-            }
-        }
-        // There may be more, and no event will say so.
-        self.bell.ring();
-    }
-
-    fn tell_of_reject(&mut self, now: Moment, from: SocketAddr, reject: &Reject) {
-        log::debug!("a datagram of {from} is dropped: {reject}");
-        let inside = self.node.cluster().is_some();
-        let stand = Stand { keyed: self.key_file.is_some(), inside };
-        if let Some(text) = self.strangers.tell(now, from, reject, stand) {
-            log::warn!("{text}");
-        }
-    }
-
-    /// Reads the keys again.
-    fn take_hangups(&mut self) {
-        self.signals.clear_hangups();
-        let Some(file) = &self.key_file else {
-            log::info!("SIGHUP: there is no --cluster-key to read again; SIGTERM ends this node");
-            return;
-        };
-        match key_file::read(file) {
-            Ok(keys) => {
-                let held = key_file::described(&keys);
-                log::info!("the keys of {} hold from now on: {held}", file.display());
-                self.fingerprints = keys.fingerprints();
-                self.node.set_keys(keys);
-            }
-            Err(error) => log::warn!("the keys stay as they were: {error}"),
-        }
     }
 
     /// Connections of clients, as the shards counted them a moment ago.
@@ -369,39 +316,4 @@ impl Reactor {
             bell.ring();
         }
     }
-}
-
-/// Gossip as configured, and the names of its seeds.
-fn gossip(
-    config: &Config,
-    me: NodeId,
-    now: piccolo_schema::time::Now,
-) -> Result<(Gossip, Vec<String>), ServeError> {
-    let fresh = ClusterId(clock::random_u128());
-    let (start, seeds) = match &config.start {
-        Start::Create => (GossipStart::Create(fresh), Vec::new()),
-        Start::Join { seeds, expect } => {
-            let expect = expect.unwrap_or(0) as u16;
-            (GossipStart::Join { expect, cluster_if_created: fresh }, seeds.clone())
-        }
-    };
-    let me = Me {
-        name: config.name.clone(),
-        id: me,
-        generation: now.wall.0,
-        peer: config.advertise_peer,
-        client: config.advertise_client,
-        cluster_client: config.advertise_cluster_client,
-        admin: config.admin,
-        zone: config.zone.clone(),
-        weight: config.weight,
-        shards: config.shards.get(),
-        copies: config.replicas,
-        protocol: PROTOCOL,
-        features: features::SPOKEN,
-    };
-    let seed = clock::random_u128() as u64;
-    let gossip = Gossip::new(me, start, GossipConfig::default(), now.moment, seed)
-        .map_err(ServeError::Gossip)?;
-    Ok((gossip, seeds))
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
+use super::super::key_file;
 use super::{LAST_WORDS, Reactor};
 use crate::admin::AdminRequest;
 use crate::node::Stop;
@@ -18,6 +19,24 @@ impl Reactor {
         if self.signals.stops() > 0 && !self.told_to_stop.is_some_and(again) {
             self.told_to_stop = Some(now);
             self.begin_to_leave(now, true);
+        }
+    }
+
+    /// Reads the keys again.
+    pub(super) fn take_hangups(&mut self) {
+        self.signals.clear_hangups();
+        let Some(file) = &self.key_file else {
+            log::info!("SIGHUP: there is no --cluster-key to read again; SIGTERM ends this node");
+            return;
+        };
+        match key_file::read(file) {
+            Ok(keys) => {
+                let held = key_file::described(&keys);
+                log::info!("the keys of {} hold from now on: {held}", file.display());
+                self.fingerprints = keys.fingerprints();
+                self.node.set_keys(keys);
+            }
+            Err(error) => log::warn!("the keys stay as they were: {error}"),
         }
     }
 

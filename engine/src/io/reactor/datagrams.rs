@@ -1,0 +1,85 @@
+//! Datagrams: what this node says of itself in them, and their way from the socket to the node.
+
+use std::io;
+use std::net::SocketAddr;
+
+use piccolo_gossip::{Config as GossipConfig, Gossip, Me, Reject, Start as GossipStart};
+use piccolo_schema::features;
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, PROTOCOL};
+use piccolo_schema::time::{Moment, Now};
+
+use super::super::clock;
+use super::super::error::ServeError;
+use super::super::strangers::Stand;
+use super::Reactor;
+use crate::config::{Config, Start};
+
+/// Datagrams taken in at once at most.
+const DATAGRAMS_MAX: usize = 1024;
+
+impl Reactor {
+    pub(super) fn receive(&mut self) {
+        let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
+        for _ in 0..DATAGRAMS_MAX {
+            match self.sockets.gossip.recv_from(&mut buffer) {
+                Ok((bytes, from)) => {
+                    // Read anew: a support must not seem to begin before it was asked for.
+                    let now = self.clock.now().moment;
+                    if let Err(reject) = self.node.receive(now, from, &buffer[..bytes]) {
+                        self.tell_of_reject(now, from, &reject);
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                // An earlier datagram found nobody: the system says so here.
+                Err(error) => log::debug!("receiving: {error}"),
+            }
+        }
+        // There may be more, and no event will say so.
+        self.bell.ring();
+    }
+
+    fn tell_of_reject(&mut self, now: Moment, from: SocketAddr, reject: &Reject) {
+        log::debug!("a datagram of {from} is dropped: {reject}");
+        let inside = self.node.cluster().is_some();
+        let stand = Stand { keyed: self.key_file.is_some(), inside };
+        if let Some(text) = self.strangers.tell(now, from, reject, stand) {
+            log::warn!("{text}");
+        }
+    }
+}
+
+/// Gossip as configured, and the names of its seeds.
+pub(super) fn gossip(
+    config: &Config,
+    me: NodeId,
+    now: Now,
+) -> Result<(Gossip, Vec<String>), ServeError> {
+    let fresh = ClusterId(clock::random_u128());
+    let (start, seeds) = match &config.start {
+        Start::Create => (GossipStart::Create(fresh), Vec::new()),
+        Start::Join { seeds, expect } => {
+            let expect = expect.unwrap_or(0) as u16;
+            (GossipStart::Join { expect, cluster_if_created: fresh }, seeds.clone())
+        }
+    };
+    let me = Me {
+        name: config.name.clone(),
+        id: me,
+        generation: now.wall.0,
+        peer: config.advertise_peer,
+        client: config.advertise_client,
+        cluster_client: config.advertise_cluster_client,
+        admin: config.admin,
+        zone: config.zone.clone(),
+        weight: config.weight,
+        shards: config.shards.get(),
+        copies: config.replicas,
+        protocol: PROTOCOL,
+        features: features::SPOKEN,
+    };
+    let seed = clock::random_u128() as u64;
+    let gossip = Gossip::new(me, start, GossipConfig::default(), now.moment, seed)
+        .map_err(ServeError::Gossip)?;
+    Ok((gossip, seeds))
+}

@@ -1,0 +1,81 @@
+//! What is done to many entries of a slot at once: sweeping, evicting, clearing and walking.
+
+use super::{Key, Keyspace};
+use crate::store::record::Record;
+use crate::store::{Entry, Policy, SlotTable};
+
+impl Keyspace<'_> {
+    /// Deletes entries that have ended, as changes, looking at about `entries_max` from where the
+    /// last sweep stopped. Returns how many it looked at, and how many of them it deleted.
+    pub fn sweep(&mut self, entries_max: usize) -> (usize, usize) {
+        let mut ended: Vec<(u64, Vec<u8>)> = Vec::new();
+        let seen = self.table.sweep_expired(&self.hasher, self.now, entries_max, |hash, key| {
+            ended.push((hash, key.to_vec()));
+        });
+        for (hash, key) in &ended {
+            self.expire(Key { bytes: key, hash: *hash });
+        }
+        (seen, ended.len())
+    }
+
+    /// Deletes entries, named by hash and key, to make room, as changes. Returns how many of them
+    /// lived. One that was given no end since it was named stays, if `policy` leaves those alone.
+    pub fn evict<'k>(
+        &mut self,
+        policy: Policy,
+        victims: impl Iterator<Item = (u64, &'k [u8])>,
+    ) -> usize {
+        self.set_reading(false);
+        let mut evicted = 0;
+        for (hash, bytes) in victims {
+            let key = Key { bytes, hash };
+            let stays = |entry: Entry<'_>| policy.is_volatile() && entry.expires.is_none();
+            if !self.look(key).is_some_and(stays) {
+                evicted += usize::from(self.remove(key));
+            }
+        }
+        evicted
+    }
+
+    /// Deletes every entry; the table that held them is returned, to be dropped in steps.
+    pub fn clear(&mut self) -> SlotTable {
+        let old = std::mem::take(self.table);
+        if !old.is_empty() {
+            self.changed(0, &Record::Clear);
+        }
+        old
+    }
+
+    /// Deletes every entry; the table that held them is kept for [`Self::take_cleared`].
+    pub fn clear_and_keep(&mut self) {
+        let old = self.clear();
+        if !old.is_empty() {
+            self.cleared.push(old);
+        }
+    }
+
+    /// The tables emptied in this execution, one per time, to be dropped in steps.
+    pub fn take_cleared(&mut self) -> Vec<SlotTable> {
+        std::mem::take(&mut self.cleared)
+    }
+
+    /// Visits (hash, key) of live entries in the order of their hash, from the first whose hash
+    /// is at least `from`, until `visit` returns false or about `entries_max` entries, ended ones
+    /// included, were looked at. Entries of equal hash are visited together even then. Returns
+    /// the hash to go on from, `None` at the end.
+    pub fn walk(
+        &self,
+        from: u64,
+        entries_max: usize,
+        mut visit: impl FnMut(u64, &[u8]) -> bool,
+    ) -> Option<u64> {
+        let (mut seen, mut go_on) = (0, true);
+        self.table.walk_in_steps(&self.hasher, from, |hash, entry| {
+            seen += 1;
+            if entry.expires.is_none_or(|at| at > self.now) {
+                go_on &= visit(hash, entry.key);
+            }
+            go_on && seen < entries_max
+        })
+    }
+}

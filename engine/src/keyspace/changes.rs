@@ -1,0 +1,78 @@
+//! What an execution has changed, kept as records for those who follow.
+
+use std::ops::Range;
+
+use piccolo_schema::limits::CHANGE_BYTES_MAX;
+
+use super::{Key, Keyspace};
+use crate::store::Entry;
+use crate::store::record::{Patch, Record};
+
+/// Bytes of a value from which on those who follow are told only what has changed in it.
+const PATCHED_BYTES_MIN: usize = 256;
+
+/// What a command changed, as records, with the hash of each record's key: a snapshot under way
+/// needs only those behind its cursor.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// Records, one behind the other.
+    pub records: Vec<u8>,
+    /// Hash and place of each record. A [`Record::Clear`] has the hash 0.
+    pub spans: Vec<(u64, Range<usize>)>,
+    /// There were more than [`CHANGE_BYTES_MAX`], and they are not kept.
+    pub too_long: bool,
+}
+
+impl Changes {
+    fn push(&mut self, hash: u64, record: &Record<'_>) {
+        if self.too_long {
+            return;
+        }
+        let start = self.records.len();
+        record.write(&mut self.records);
+        self.spans.push((hash, start..self.records.len()));
+        if self.records.len() > CHANGE_BYTES_MAX {
+            *self = Self { too_long: true, ..Self::default() };
+        }
+    }
+
+    /// Makes room for the next.
+    pub fn clear(&mut self) {
+        self.records.clear();
+        self.spans.clear();
+        self.too_long = false;
+    }
+}
+
+impl Keyspace<'_> {
+    #[inline]
+    pub(super) fn changed(&mut self, hash: u64, record: &Record<'_>) {
+        self.dirty = true;
+        if let Some(changes) = &mut self.changes {
+            changes.push(hash, record);
+        }
+    }
+
+    /// The entry was there before, and only this part of its value is new.
+    pub(super) fn changed_in_part(&mut self, key: Key<'_>, part: Range<usize>) {
+        self.dirty = true;
+        let Some(changes) = &mut self.changes else { return };
+        let Some(entry) = self.table.get(key.hash, key.bytes) else { return };
+        if entry.value.len() < PATCHED_BYTES_MIN {
+            return changes.push(key.hash, &Record::Put(entry));
+        }
+        let Entry { key: name, value, expires, version, .. } = entry;
+        let (offset, bytes) = (part.start, &value[part]);
+        changes
+            .push(key.hash, &Record::Patch(Patch { key: name, offset, bytes, expires, version }));
+    }
+
+    pub(super) fn changed_as_stored(&mut self, key: Key<'_>) {
+        self.dirty = true;
+        if let Some(changes) = &mut self.changes
+            && let Some(entry) = self.table.get(key.hash, key.bytes)
+        {
+            changes.push(key.hash, &Record::Put(entry));
+        }
+    }
+}
