@@ -5,7 +5,7 @@ mod tools;
 use std::time::Duration;
 
 use piccolo_engine::shard::{Action, Control, Door, Doors, Shard, ShardConfig, StreamKey};
-use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 /// One shard that leads every slot, and one client of it.
@@ -112,15 +112,29 @@ fn an_exec_that_is_called_wrongly_ends_the_transaction() {
 }
 
 #[test]
-fn a_scan_of_everything_at_once_finds_everything() {
-    let (told, _) = told("MSET a 1 b 2 c 3\nSCAN 0 COUNT 9223372036854775807\nSCAN 0 COUNT -1\n");
-    let mut lines = told.lines();
-    assert_eq!(lines.next(), Some("+OK"));
-    let keys = lines.clone().filter(|line| ["a", "b", "c"].contains(line)).count();
-    // It looks at a bounded number of slots a call, so the cursor may go on; a count that
-    // overflowed once ended the scan at once.
-    assert!(keys > 0 || !told.contains("$1\n0\n"), "{told}");
-    assert!(told.ends_with("-ERR syntax error\n"), "{told}");
+fn a_scan_with_the_highest_count_finds_everything() {
+    let mut node = Node::new(None);
+    assert_eq!(node.told("MSET a 1 b 2 c 3\n").0, "+OK\n");
+    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+    // A call looks at a bounded number of slots whatever the count, and at one at least.
+    for _ in 0..Slot::COUNT {
+        let (told, _) = node.told(&format!("SCAN {cursor} COUNT {}\n", i64::MAX));
+        assert!(told.starts_with("*2\n"), "{told}");
+        let mut texts = told.lines().filter(|line| !line.starts_with(['*', '$'])).map(String::from);
+        cursor = texts.next().unwrap();
+        keys.extend(texts);
+        if cursor == "0" {
+            break;
+        }
+    }
+    keys.sort();
+    assert_eq!(keys, ["a", "b", "c"]);
+    assert_eq!(cursor, "0");
+}
+
+#[test]
+fn a_scan_with_a_negative_count_is_refused() {
+    assert_eq!(told("SCAN 0 COUNT -1\n").0, "-ERR syntax error\n");
 }
 
 #[test]
