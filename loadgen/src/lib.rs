@@ -12,6 +12,7 @@ mod clock;
 mod compare;
 mod cpu;
 mod error;
+mod events;
 mod keys;
 mod link;
 mod mix;

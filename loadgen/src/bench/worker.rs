@@ -1,7 +1,5 @@
 //! One thread of a run: clients, their links, and the loop that serves them.
 
-use std::time::Duration;
-
 use mio::event::Event;
 use mio::{Events, Poll, Token};
 
@@ -10,6 +8,7 @@ use super::plan::{Length, Plan};
 use super::tally::{Flight, Tally, Window};
 use super::timer::Timer;
 use crate::clock::{self, MILLISECOND, SECOND};
+use crate::events::{LinkOwner, wait};
 use crate::link::{Broken, Link};
 use crate::protocol::{Answer, Protocol};
 use crate::schedule::Schedule;
@@ -118,10 +117,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
                 let address = self.links[0].address;
                 return Err(failed(&format!("{address}: no answer within 10 s")));
             }
-            self.wait(&mut events, 100 * MILLISECOND)?;
-            for event in &events {
-                self.serve(event)?;
-            }
+            wait(&mut self.poll, &mut events, 100 * MILLISECOND)?;
+            self.serve(of_links(&events))?;
         }
         Ok(())
     }
@@ -159,11 +156,13 @@ impl<'a, P: Protocol> Worker<'a, P> {
             }
             self.send_due(now)?;
             self.reconnect(now)?;
-            self.wait(&mut events, (window.end.saturating_sub(now)).clamp(1, 20 * MILLISECOND))?;
+            wait(
+                &mut self.poll,
+                &mut events,
+                (window.end.saturating_sub(now)).clamp(1, 20 * MILLISECOND),
+            )?;
             let before = self.tally.seen;
-            for event in &events {
-                self.serve(event)?;
-            }
+            self.serve(of_links(&events))?;
             if self.tally.seen != before || self.waiting == 0 {
                 heard = clock::now();
                 seen(self.tally.seen);
@@ -191,65 +190,6 @@ impl<'a, P: Protocol> Worker<'a, P> {
             (0..self.clients.len()).for_each(|client| self.fill(client, now));
         }
         (0..self.links.len()).for_each(|link| self.flush(link));
-    }
-
-    fn wait(&mut self, events: &mut Events, nanos: u64) -> Result<(), String> {
-        match self.poll.poll(events, Some(Duration::from_nanos(nanos))) {
-            Err(error) if error.kind() != std::io::ErrorKind::Interrupted => {
-                Err(format!("epoll: {error}"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn serve(&mut self, event: &Event) -> Result<(), String> {
-        if event.token() == TIMER {
-            return Ok(());
-        }
-        let link = event.token().0;
-        let mut done = Ok(());
-        if event.is_writable() && !self.links[link].is_open() {
-            done = self.links[link].writable();
-        } else if event.is_writable() {
-            self.flush(link);
-        }
-        if done.is_ok() && (event.is_readable() || event.is_read_closed()) {
-            done = self.read(link);
-        }
-        match done {
-            Ok(()) => Ok(()),
-            Err(broken) => self.broken(link, &broken),
-        }
-    }
-
-    /// Reads a link, and sends what its client may send now.
-    fn read(&mut self, link: usize) -> Result<(), Broken> {
-        let Self { links, tally, scratch, moved, .. } = self;
-        let mut now = 0;
-        let mut freed = 0;
-        let done = links[link].read(scratch, &mut |flight: Flight, answer| {
-            // One clock reading for all answers of a read.
-            if now == 0 {
-                now = clock::now();
-            }
-            if let Answer::Moved(to) = answer {
-                moved.push((flight, to.to_vec()));
-                return;
-            }
-            freed += 1;
-            tally.note(&flight, answer, now);
-        });
-        tally.settle(now);
-        let client = self.owners[link];
-        self.freed(client, freed, now);
-        if !self.moved.is_empty() {
-            self.follow(client);
-        }
-        if self.schedule.is_none() && now > 0 {
-            self.fill(client, now);
-        }
-        self.flush_client(client);
-        done
     }
 
     fn freed(&mut self, client: usize, count: u32, now: u64) {
@@ -403,37 +343,6 @@ impl<'a, P: Protocol> Worker<'a, P> {
         }
     }
 
-    /// Gives a broken link up, and notes when to try again.
-    #[cold]
-    fn broken(&mut self, link: usize, broken: &Broken) -> Result<(), String> {
-        let address = self.links[link].address;
-        if broken.for_good() {
-            return Err(format!("{address}: {broken}"));
-        }
-        let now = clock::now();
-        self.tally.disconnects += 1;
-        self.tally.say(&format!("{address}: {broken}"));
-        let Self { links, tally, poll, .. } = self;
-        let mut freed = 0;
-        links[link].close(poll.registry(), &mut |flight, answer| {
-            tally.note(&flight, answer, now);
-            freed += 1;
-        });
-        self.freed(self.owners[link], freed, now);
-        self.retries.push((now + RETRY_AFTER, link));
-        if self.plan.target.kind == Kind::RespCluster && now >= self.ask_again {
-            self.ask_again = now + SECOND;
-            let nodes = self.slots.nodes().to_vec();
-            for other in nodes.into_iter().filter(|node| *node != address) {
-                // If nobody answers, the links that are left show what becomes of the cluster.
-                if self.slots.refresh(other, &self.plan.setup).is_ok() {
-                    break;
-                }
-            }
-        }
-        Ok(())
-    }
-
     fn reconnect(&mut self, now: u64) -> Result<(), String> {
         while let Some(at) = self.retries.iter().position(|(due, _)| *due <= now) {
             let (_, link) = self.retries.swap_remove(at);
@@ -464,6 +373,82 @@ impl<'a, P: Protocol> Worker<'a, P> {
             self.tally.unsent += 1;
         }
     }
+}
+
+impl<P: Protocol> LinkOwner for Worker<'_, P> {
+    fn writable(&mut self, link: usize) -> Result<(), Broken> {
+        if !self.links[link].is_open() {
+            return self.links[link].writable();
+        }
+        self.flush(link);
+        Ok(())
+    }
+
+    /// Reads a link, and sends what its client may send now.
+    fn read(&mut self, link: usize) -> Result<(), Broken> {
+        let Self { links, tally, scratch, moved, .. } = self;
+        let mut now = 0;
+        let mut freed = 0;
+        let done = links[link].read(scratch, &mut |flight: Flight, answer| {
+            // One clock reading for all answers of a read.
+            if now == 0 {
+                now = clock::now();
+            }
+            if let Answer::Moved(to) = answer {
+                moved.push((flight, to.to_vec()));
+                return;
+            }
+            freed += 1;
+            tally.note(&flight, answer, now);
+        });
+        tally.settle(now);
+        let client = self.owners[link];
+        self.freed(client, freed, now);
+        if !self.moved.is_empty() {
+            self.follow(client);
+        }
+        if self.schedule.is_none() && now > 0 {
+            self.fill(client, now);
+        }
+        self.flush_client(client);
+        done
+    }
+
+    /// Gives a broken link up, and notes when to try again.
+    #[cold]
+    fn broken(&mut self, link: usize, broken: &Broken) -> Result<(), String> {
+        let address = self.links[link].address;
+        if broken.for_good() {
+            return Err(format!("{address}: {broken}"));
+        }
+        let now = clock::now();
+        self.tally.disconnects += 1;
+        self.tally.say(&format!("{address}: {broken}"));
+        let Self { links, tally, poll, .. } = self;
+        let mut freed = 0;
+        links[link].close(poll.registry(), &mut |flight, answer| {
+            tally.note(&flight, answer, now);
+            freed += 1;
+        });
+        self.freed(self.owners[link], freed, now);
+        self.retries.push((now + RETRY_AFTER, link));
+        if self.plan.target.kind == Kind::RespCluster && now >= self.ask_again {
+            self.ask_again = now + SECOND;
+            let nodes = self.slots.nodes().to_vec();
+            for other in nodes.into_iter().filter(|node| *node != address) {
+                // If nobody answers, the links that are left show what becomes of the cluster.
+                if self.slots.refresh(other, &self.plan.setup).is_ok() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Leaves out those of the timer, which only ends a wait.
+fn of_links(events: &Events) -> impl Iterator<Item = &Event> {
+    events.iter().filter(|event| event.token() != TIMER)
 }
 
 /// The token of the timer; links have their place.

@@ -3,9 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use mio::event::Event;
 use mio::{Events, Poll, Token};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
@@ -13,6 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::findings::Findings;
 use super::judge::{Flight, Judge, Kind};
 use crate::clock::{self, MILLISECOND, SECOND};
+use crate::events::{LinkOwner, wait};
 use crate::link::{Broken, Link};
 use crate::protocol::{Answer, Ask, Protocol, Request, Setup};
 use crate::slots::Slots;
@@ -167,15 +166,8 @@ impl<P: Protocol> Worker<P> {
                 self.tick(now)?;
                 progress(self.answers);
             }
-            match self.poll.poll(&mut events, Some(Duration::from_nanos(TICK))) {
-                Err(error) if error.kind() != std::io::ErrorKind::Interrupted => {
-                    return Err(format!("epoll: {error}"));
-                }
-                _ => {}
-            }
-            for event in &events {
-                self.serve(event)?;
-            }
+            wait(&mut self.poll, &mut events, TICK)?;
+            self.serve(events.iter())?;
         }
     }
 
@@ -194,47 +186,6 @@ impl<P: Protocol> Worker<P> {
             self.fill(client, now);
         }
         Ok(())
-    }
-
-    fn serve(&mut self, event: &Event) -> Result<(), String> {
-        let link = event.token().0;
-        let mut done = Ok(());
-        if event.is_writable() {
-            done = self.links[link].writable();
-        }
-        if done.is_ok() && (event.is_readable() || event.is_read_closed()) {
-            done = self.read(link);
-        }
-        match done {
-            Ok(()) => Ok(()),
-            Err(broken) => self.broken(link, &broken),
-        }
-    }
-
-    fn read(&mut self, link: usize) -> Result<(), Broken> {
-        let client = self.owners[link];
-        let Self { links, judge, scratch, moved, clients, reading_back, .. } = self;
-        let address = links[link].address;
-        let again = &mut clients[client].again;
-        let mut freed = 0;
-        let done = links[link].read(scratch, &mut |flight: Flight, answer| {
-            if let Answer::Moved(to) = answer {
-                moved.push((flight, to.to_vec()));
-                return;
-            }
-            freed += 1;
-            if *reading_back && !matches!(answer, Answer::Value(_) | Answer::Absent) {
-                again.push(flight.key);
-            }
-            judge.note(&flight, client, address, answer);
-        });
-        self.answers += freed as u64;
-        self.clients[client].waiting -= freed;
-        self.follow(client, address);
-        if done.is_ok() {
-            self.fill(client, clock::now());
-        }
-        done
     }
 
     /// Sends again what another node leads: it was not executed where it was sent.
@@ -336,6 +287,52 @@ impl<P: Protocol> Worker<P> {
         self.links[link].connect(self.poll.registry(), Token(link)).ok().map(|()| link)
     }
 
+    /// Asks another node than `gone` who leads what.
+    fn ask_others(&mut self, gone: SocketAddr, now: u64) {
+        if now < self.ask_again {
+            return;
+        }
+        self.ask_again = now + SECOND;
+        let nodes = self.slots.nodes().to_vec();
+        for other in nodes.into_iter().filter(|node| *node != gone) {
+            if self.slots.refresh(other, &self.plan.setup).is_ok() {
+                break;
+            }
+        }
+    }
+}
+
+impl<P: Protocol> LinkOwner for Worker<P> {
+    fn writable(&mut self, link: usize) -> Result<(), Broken> {
+        self.links[link].writable()
+    }
+
+    fn read(&mut self, link: usize) -> Result<(), Broken> {
+        let client = self.owners[link];
+        let Self { links, judge, scratch, moved, clients, reading_back, .. } = self;
+        let address = links[link].address;
+        let again = &mut clients[client].again;
+        let mut freed = 0;
+        let done = links[link].read(scratch, &mut |flight: Flight, answer| {
+            if let Answer::Moved(to) = answer {
+                moved.push((flight, to.to_vec()));
+                return;
+            }
+            freed += 1;
+            if *reading_back && !matches!(answer, Answer::Value(_) | Answer::Absent) {
+                again.push(flight.key);
+            }
+            judge.note(&flight, client, address, answer);
+        });
+        self.answers += freed as u64;
+        self.clients[client].waiting -= freed;
+        self.follow(client, address);
+        if done.is_ok() {
+            self.fill(client, clock::now());
+        }
+        done
+    }
+
     /// Gives a broken link up: what was under way is unknown, and the client goes elsewhere.
     fn broken(&mut self, link: usize, broken: &Broken) -> Result<(), String> {
         let (address, client) = (self.links[link].address, self.owners[link]);
@@ -369,20 +366,6 @@ impl<P: Protocol> Worker<P> {
             self.clients[client].home = (self.clients[client].home + 1) % targets;
         }
         Ok(())
-    }
-
-    /// Asks another node than `gone` who leads what.
-    fn ask_others(&mut self, gone: SocketAddr, now: u64) {
-        if now < self.ask_again {
-            return;
-        }
-        self.ask_again = now + SECOND;
-        let nodes = self.slots.nodes().to_vec();
-        for other in nodes.into_iter().filter(|node| *node != gone) {
-            if self.slots.refresh(other, &self.plan.setup).is_ok() {
-                break;
-            }
-        }
     }
 }
 
