@@ -39,8 +39,12 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// The only files in which `unsafe` may stand, each for one idea.
-const UNSAFE_FILES: &[&str] =
-    &["engine/src/allocator.rs", "engine/src/store/prefetch.rs", "engine/src/store/raw.rs"];
+const UNSAFE_FILES: &[&str] = &[
+    "engine/src/allocator.rs",
+    "engine/src/store/buckets.rs",
+    "engine/src/store/prefetch.rs",
+    "engine/src/store/raw.rs",
+];
 
 /// Where code is pure: no clock, no socket, no thread. The rest of `engine` is its driver.
 const PURE: &[&str] = &[

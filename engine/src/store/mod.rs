@@ -2,12 +2,14 @@
 //!
 //! [`table`] is a slot's table. It is one part, or a directory of parts by the top bits of the
 //! hash; a part is an array of buckets; a bucket points to an entry. What is unsafe in that is in
-//! `raw` alone, and `prefetch` can do no harm.
+//! `raw` and `buckets` alone, and `prefetch` can do no harm.
 
 pub(crate) mod apply;
+mod buckets;
 mod content;
 mod defrag;
 mod directory;
+mod entry;
 mod hand;
 pub mod hash;
 mod part;
@@ -18,11 +20,13 @@ pub mod record;
 mod shape;
 pub mod table;
 pub(crate) mod tally;
+mod use_count;
 
 pub use defrag::Mover;
+pub use entry::Entry;
 pub use hand::{Hand, Victims};
 pub use hash::KeyHasher;
 pub use policy::Policy;
 pub use prefetch::prefetch;
 pub use shape::HELD_BYTES_MIN;
-pub use table::{Entry, SlotTable, WALK_BITS};
+pub use table::{SlotTable, WALK_BITS};

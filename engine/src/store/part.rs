@@ -7,9 +7,10 @@
 //! will do, not only powers of two. Only a split reads entries, for one more bit of each.
 
 use super::Entry;
+use super::buckets::Buckets;
 use super::content::Content;
-use super::raw::{Buckets, Handle};
-use super::table::USES_MAX;
+use super::raw::Handle;
+use super::use_count::USES_MAX;
 use crate::long::Long;
 
 /// Bits of a tag.

@@ -1,38 +1,23 @@
 //! The entries of one slot.
 
+mod expiry;
+mod uses;
+mod walk;
+
 use std::fmt;
 
 use bytes::Bytes;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::KeyHasher;
+use super::Entry;
 use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::part::{ENTRIES_MAX, Part};
 use crate::long::Long;
+use expiry::Sweep;
 
-/// Top bits of a hash by which a walk in steps tells entries apart, so that its place fits into a
-/// cursor: of 25 million entries in one slot some 24 share them.
-pub const WALK_BITS: u32 = 20;
-
-/// Those bits.
-const WALK_MASK: u64 = !(u64::MAX >> WALK_BITS);
-
-/// One key and what it holds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Entry<'a> {
-    /// Up to 64 KiB.
-    pub key: &'a [u8],
-    /// Up to 64 MiB.
-    pub value: &'a [u8],
-    /// Metadata, which only the native protocol sees and sets: up to 255 bytes, empty if none.
-    pub meta: &'a [u8],
-    /// When the entry ends, if it does.
-    pub expires: Option<UnixMillis>,
-    /// Of the change that wrote it.
-    pub version: Version,
-}
+pub use walk::WALK_BITS;
 
 /// The entries of one slot. Every `hash` passed in is that of the key passed with it: of the same
 /// [`KeyHasher`] that [`Self::walk`] and [`Self::sweep_expired`] get, which hash keys anew.
@@ -40,6 +25,8 @@ pub struct Entry<'a> {
 /// An empty table allocates nothing. A lookup reads the table itself, one bucket (or a few beside
 /// it) and one entry; above 3072 entries, the directory of its parts as well. No change takes
 /// longer than splitting 3072 entries, whatever the size of the table.
+///
+/// [`KeyHasher`]: super::KeyHasher
 #[derive(Default)]
 pub struct SlotTable {
     parts: Parts,
@@ -53,14 +40,6 @@ const _: () = assert!(size_of::<SlotTable>() == 40);
 enum Parts {
     One(Part),
     Many(Box<Directory>),
-}
-
-/// A sweep that has not come round yet.
-struct Sweep {
-    /// Entries of hashes below have been looked at.
-    at: u64,
-    /// None of those in the part of `at` ends before.
-    first_expiry: u64,
 }
 
 impl SlotTable {
@@ -215,154 +194,6 @@ impl SlotTable {
         empty
     }
 
-    /// Visits entries in the order of their hash, from the first whose hash is at least `from`,
-    /// until `visit` returns false or they end. Entries of equal hash are visited together even
-    /// then. Returns the hash to go on from, `None` at the end. Costs at most one sort of a part
-    /// (4096 entries) more than what it visits; usually one of a few entries.
-    pub fn walk(
-        &self,
-        hasher: &KeyHasher,
-        from: u64,
-        visit: impl FnMut(u64, Entry<'_>) -> bool,
-    ) -> Option<u64> {
-        self.walk_by(u64::MAX, hasher, from, visit)
-    }
-
-    /// The same in steps that a cursor can tell: entries that share the top [`WALK_BITS`] of their
-    /// hash are visited together, and no other bits of what is returned are set.
-    pub fn walk_in_steps(
-        &self,
-        hasher: &KeyHasher,
-        from: u64,
-        visit: impl FnMut(u64, Entry<'_>) -> bool,
-    ) -> Option<u64> {
-        self.walk_by(WALK_MASK, hasher, from, visit)
-    }
-
-    fn walk_by(
-        &self,
-        mask: u64,
-        hasher: &KeyHasher,
-        from: u64,
-        mut visit: impl FnMut(u64, Entry<'_>) -> bool,
-    ) -> Option<u64> {
-        let (mut at, mut stopped_at) = (from, None);
-        let (mut group, mut sorted) = (Vec::new(), Vec::new());
-        loop {
-            let part = self.parts.part(at);
-            let mut position = part.position(at);
-            while let Some(next) = part.gather(position, &mut group) {
-                position = next;
-                sorted.clear();
-                let entries = group.iter().filter_map(|index| part.entry(*index));
-                sorted.extend(entries.map(|entry| (hasher.hash(entry.key), entry)));
-                sorted.sort_unstable_by_key(|(hash, _)| *hash);
-                for (hash, entry) in sorted.drain(..).filter(|(hash, _)| *hash >= from) {
-                    let place = hash & mask;
-                    if stopped_at.is_some_and(|at| at != place) {
-                        return Some(place);
-                    }
-                    if !visit(hash, entry) {
-                        stopped_at = Some(place);
-                    }
-                }
-            }
-            at = self.parts.bounds(at).1?;
-        }
-    }
-
-    /// No entry ends before this: a lower bound, `None` if none ever ends.
-    #[inline]
-    pub fn first_expiry(&self) -> Option<UnixMillis> {
-        let first = match &self.parts {
-            Parts::One(part) => part.first_expiry(),
-            Parts::Many(directory) => directory.first_expiry(),
-        };
-        if first == u64::MAX { None } else { Some(UnixMillis(first)) }
-    }
-
-    /// Finds entries that have ended by `now` and hands (hash, key) of each to `take`, looking at
-    /// about `entries_max` entries from where the last call stopped, and at none behind the last.
-    /// The caller deletes them; until then they are found again, in the next round. Returns how
-    /// many were looked at, a part that is passed over counting as one.
-    ///
-    /// After a whole round without changes [`Self::first_expiry`] is exact, save that a part of a
-    /// large table whose own bound is still ahead of `now` is passed over: then it may be a bound
-    /// between `now` and the first expiry. Either way it is later than `now` if nothing that ended
-    /// is left.
-    pub fn sweep_expired(
-        &mut self,
-        hasher: &KeyHasher,
-        now: UnixMillis,
-        entries_max: usize,
-        mut take: impl FnMut(u64, &[u8]),
-    ) -> usize {
-        let begin = Sweep { at: 0, first_expiry: u64::MAX };
-        let mut sweep = self.sweep.take().map_or(begin, |sweep| *sweep);
-        let entries_max = entries_max.max(1);
-        let mut left = entries_max;
-        loop {
-            let (first, behind) = self.parts.bounds(sweep.at);
-            let pass_over = sweep.at == first
-                && matches!(self.parts, Parts::Many(_))
-                && self.parts.part(first).first_expiry() > now.0;
-            if pass_over {
-                left = left.saturating_sub(1);
-            } else if let Some(at) = self.sweep_part(hasher, now, &mut sweep, &mut left, &mut take)
-            {
-                sweep.at = at;
-                break;
-            } else {
-                let exact = sweep.first_expiry;
-                self.parts.change(first, |part| part.set_first_expiry(exact));
-            }
-            sweep.first_expiry = u64::MAX;
-            let Some(behind) = behind else {
-                if let Parts::Many(directory) = &mut self.parts {
-                    directory.settle_first_expiry();
-                }
-                return entries_max - left;
-            };
-            sweep.at = behind;
-            if left == 0 {
-                break;
-            }
-        }
-        self.sweep = Some(Box::new(sweep));
-        entries_max - left
-    }
-
-    /// Sweeps the rest of one part. Returns where to go on, `None` if the part has been looked at
-    /// to its end.
-    fn sweep_part(
-        &self,
-        hasher: &KeyHasher,
-        now: UnixMillis,
-        sweep: &mut Sweep,
-        left: &mut usize,
-        take: &mut impl FnMut(u64, &[u8]),
-    ) -> Option<u64> {
-        let part = self.parts.part(sweep.at);
-        let mut position = part.position(sweep.at);
-        let mut group = Vec::new();
-        while let Some(next) = part.gather(position, &mut group) {
-            for entry in group.iter().filter_map(|index| part.entry(*index)) {
-                let Some(ends) = entry.expires else { continue };
-                sweep.first_expiry = sweep.first_expiry.min(ends.0);
-                if ends <= now {
-                    take(hasher.hash(entry.key), entry.key);
-                }
-            }
-            position = next;
-            *left = left.saturating_sub(group.len());
-            if *left == 0 {
-                let (first, _) = self.parts.bounds(sweep.at);
-                return part.first_hash(position).map(|hash| first | hash);
-            }
-        }
-        None
-    }
-
     #[inline]
     fn write(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
         self.lower_first_expiry(hash, content.expires);
@@ -393,18 +224,6 @@ impl SlotTable {
             });
             false
         })
-    }
-
-    #[inline]
-    fn lower_first_expiry(&mut self, hash: u64, expires: Option<UnixMillis>) {
-        let Some(UnixMillis(at)) = expires else { return };
-        self.parts.change(hash, |part| part.set_first_expiry(part.first_expiry().min(at)));
-        if let Parts::Many(directory) = &mut self.parts {
-            directory.lower_first_expiry(at);
-        }
-        if let Some(sweep) = &mut self.sweep {
-            sweep.first_expiry = sweep.first_expiry.min(at);
-        }
     }
 }
 
@@ -463,10 +282,6 @@ impl fmt::Debug for SlotTable {
         shown.field("first_expiry", &self.first_expiry()).finish_non_exhaustive()
     }
 }
-
-mod uses;
-
-pub(super) use uses::USES_MAX;
 
 #[cfg(test)]
 mod tests;

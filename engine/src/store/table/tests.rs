@@ -6,6 +6,7 @@ use piccolo_schema::ids::ClusterId;
 use proptest::prelude::*;
 
 use super::*;
+use crate::store::KeyHasher;
 
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(0x5eed));
 

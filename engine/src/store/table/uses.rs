@@ -4,33 +4,6 @@ use super::{Parts, SlotTable};
 use crate::store::part::Part;
 use crate::store::raw::Handle;
 
-/// Uses of an entry that are counted at most: in two bits of its hash, which no split reads.
-pub(in crate::store) const USES_MAX: u8 = 3;
-
-impl Handle {
-    /// How often it was used of late: up to [`USES_MAX`].
-    #[inline]
-    pub(in crate::store) fn uses(&self) -> u8 {
-        self.rest() as u8 & USES_MAX
-    }
-
-    /// Sets what [`Self::uses`] says.
-    #[inline]
-    pub(in crate::store) fn set_uses(&mut self, uses: u8) {
-        debug_assert!(uses <= USES_MAX);
-        self.set_rest_low(self.rest() as u8 & !USES_MAX | uses);
-    }
-
-    /// Counts one more use. Writes only if there are fewer than are counted.
-    #[inline]
-    fn count_use(&mut self) {
-        let uses = self.uses();
-        if uses < USES_MAX {
-            self.set_uses(uses + 1);
-        }
-    }
-}
-
 impl SlotTable {
     /// Counts one more use of the entry under `key`, if there is one.
     pub fn count_use(&mut self, hash: u64, key: &[u8]) {

@@ -1,0 +1,120 @@
+//! When the entries of a table end: a bound for the first, and the sweep that finds them.
+
+use piccolo_schema::time::UnixMillis;
+
+use super::{Parts, SlotTable};
+use crate::store::KeyHasher;
+
+/// A sweep that has not come round yet.
+pub(super) struct Sweep {
+    /// Entries of hashes below have been looked at.
+    at: u64,
+    /// None of those in the part of `at` ends before.
+    first_expiry: u64,
+}
+
+impl SlotTable {
+    /// No entry ends before this: a lower bound, `None` if none ever ends.
+    #[inline]
+    pub fn first_expiry(&self) -> Option<UnixMillis> {
+        let first = match &self.parts {
+            Parts::One(part) => part.first_expiry(),
+            Parts::Many(directory) => directory.first_expiry(),
+        };
+        if first == u64::MAX { None } else { Some(UnixMillis(first)) }
+    }
+
+    /// Finds entries that have ended by `now` and hands (hash, key) of each to `take`, looking at
+    /// about `entries_max` entries from where the last call stopped, and at none behind the last.
+    /// The caller deletes them; until then they are found again, in the next round. Returns how
+    /// many were looked at, a part that is passed over counting as one.
+    ///
+    /// After a whole round without changes [`Self::first_expiry`] is exact, save that a part of a
+    /// large table whose own bound is still ahead of `now` is passed over: then it may be a bound
+    /// between `now` and the first expiry. Either way it is later than `now` if nothing that ended
+    /// is left.
+    pub fn sweep_expired(
+        &mut self,
+        hasher: &KeyHasher,
+        now: UnixMillis,
+        entries_max: usize,
+        mut take: impl FnMut(u64, &[u8]),
+    ) -> usize {
+        let begin = Sweep { at: 0, first_expiry: u64::MAX };
+        let mut sweep = self.sweep.take().map_or(begin, |sweep| *sweep);
+        let entries_max = entries_max.max(1);
+        let mut left = entries_max;
+        loop {
+            let (first, behind) = self.parts.bounds(sweep.at);
+            let pass_over = sweep.at == first
+                && matches!(self.parts, Parts::Many(_))
+                && self.parts.part(first).first_expiry() > now.0;
+            if pass_over {
+                left = left.saturating_sub(1);
+            } else if let Some(at) = self.sweep_part(hasher, now, &mut sweep, &mut left, &mut take)
+            {
+                sweep.at = at;
+                break;
+            } else {
+                let exact = sweep.first_expiry;
+                self.parts.change(first, |part| part.set_first_expiry(exact));
+            }
+            sweep.first_expiry = u64::MAX;
+            let Some(behind) = behind else {
+                if let Parts::Many(directory) = &mut self.parts {
+                    directory.settle_first_expiry();
+                }
+                return entries_max - left;
+            };
+            sweep.at = behind;
+            if left == 0 {
+                break;
+            }
+        }
+        self.sweep = Some(Box::new(sweep));
+        entries_max - left
+    }
+
+    /// Sweeps the rest of one part. Returns where to go on, `None` if the part has been looked at
+    /// to its end.
+    fn sweep_part(
+        &self,
+        hasher: &KeyHasher,
+        now: UnixMillis,
+        sweep: &mut Sweep,
+        left: &mut usize,
+        take: &mut impl FnMut(u64, &[u8]),
+    ) -> Option<u64> {
+        let part = self.parts.part(sweep.at);
+        let mut position = part.position(sweep.at);
+        let mut group = Vec::new();
+        while let Some(next) = part.gather(position, &mut group) {
+            for entry in group.iter().filter_map(|index| part.entry(*index)) {
+                let Some(ends) = entry.expires else { continue };
+                sweep.first_expiry = sweep.first_expiry.min(ends.0);
+                if ends <= now {
+                    take(hasher.hash(entry.key), entry.key);
+                }
+            }
+            position = next;
+            *left = left.saturating_sub(group.len());
+            if *left == 0 {
+                let (first, _) = self.parts.bounds(sweep.at);
+                return part.first_hash(position).map(|hash| first | hash);
+            }
+        }
+        None
+    }
+
+    #[inline]
+    pub(super) fn lower_first_expiry(&mut self, hash: u64, expires: Option<UnixMillis>) {
+        let Some(UnixMillis(at)) = expires else { return };
+        self.parts.change(hash, |part| part.set_first_expiry(part.first_expiry().min(at)));
+        if let Parts::Many(directory) = &mut self.parts {
+            directory.lower_first_expiry(at);
+        }
+        if let Some(sweep) = &mut self.sweep {
+            sweep.first_expiry = sweep.first_expiry.min(at);
+        }
+    }
+}

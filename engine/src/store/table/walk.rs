@@ -1,0 +1,69 @@
+//! Walks over the entries of a table in the order of their hash: for scans and snapshots.
+
+use super::SlotTable;
+use crate::store::{Entry, KeyHasher};
+
+/// Top bits of a hash by which a walk in steps tells entries apart, so that its place fits into a
+/// cursor: of 25 million entries in one slot some 24 share them.
+pub const WALK_BITS: u32 = 20;
+
+/// Those bits.
+const WALK_MASK: u64 = !(u64::MAX >> WALK_BITS);
+
+impl SlotTable {
+    /// Visits entries in the order of their hash, from the first whose hash is at least `from`,
+    /// until `visit` returns false or they end. Entries of equal hash are visited together even
+    /// then. Returns the hash to go on from, `None` at the end. Costs at most one sort of a part
+    /// (4096 entries) more than what it visits; usually one of a few entries.
+    pub fn walk(
+        &self,
+        hasher: &KeyHasher,
+        from: u64,
+        visit: impl FnMut(u64, Entry<'_>) -> bool,
+    ) -> Option<u64> {
+        self.walk_by(u64::MAX, hasher, from, visit)
+    }
+
+    /// The same in steps that a cursor can tell: entries that share the top [`WALK_BITS`] of their
+    /// hash are visited together, and no other bits of what is returned are set.
+    pub fn walk_in_steps(
+        &self,
+        hasher: &KeyHasher,
+        from: u64,
+        visit: impl FnMut(u64, Entry<'_>) -> bool,
+    ) -> Option<u64> {
+        self.walk_by(WALK_MASK, hasher, from, visit)
+    }
+
+    fn walk_by(
+        &self,
+        mask: u64,
+        hasher: &KeyHasher,
+        from: u64,
+        mut visit: impl FnMut(u64, Entry<'_>) -> bool,
+    ) -> Option<u64> {
+        let (mut at, mut stopped_at) = (from, None);
+        let (mut group, mut sorted) = (Vec::new(), Vec::new());
+        loop {
+            let part = self.parts.part(at);
+            let mut position = part.position(at);
+            while let Some(next) = part.gather(position, &mut group) {
+                position = next;
+                sorted.clear();
+                let entries = group.iter().filter_map(|index| part.entry(*index));
+                sorted.extend(entries.map(|entry| (hasher.hash(entry.key), entry)));
+                sorted.sort_unstable_by_key(|(hash, _)| *hash);
+                for (hash, entry) in sorted.drain(..).filter(|(hash, _)| *hash >= from) {
+                    let place = hash & mask;
+                    if stopped_at.is_some_and(|at| at != place) {
+                        return Some(place);
+                    }
+                    if !visit(hash, entry) {
+                        stopped_at = Some(place);
+                    }
+                }
+            }
+            at = self.parts.bounds(at).1?;
+        }
+    }
+}
