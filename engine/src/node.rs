@@ -13,6 +13,7 @@ mod readiness;
 mod reports;
 mod review;
 mod seats;
+mod warnings;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -25,7 +26,6 @@ use piccolo_gossip::{
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::seldom::Seldom;
 use crate::shard::{Control, Members, Wish};
 use crate::support::{Bonds, Heartbeat, Heartbeats};
 
@@ -33,6 +33,7 @@ use lives::Lives;
 use majority::Majority;
 use reports::Reports;
 use seats::Seats;
+use warnings::Warnings;
 
 pub use action::{NodeAction, Stop};
 pub use progress::{Moved, Progress, ToMove};
@@ -45,10 +46,6 @@ const QUIET_MAX: Duration = Duration::from_secs(10);
 
 /// Time between two looks at what only time changes.
 const TICK: Duration = Duration::from_millis(100);
-
-/// Time without a cluster after which the operator is told, and between two such lines.
-const NO_CLUSTER_TOLD_AFTER: Duration = Duration::from_secs(10);
-const NO_CLUSTER_TOLD_EVERY: Duration = Duration::from_mins(1);
 
 /// What the node does about members beyond gossip.
 #[derive(Clone, Copy, Debug)]
@@ -86,14 +83,7 @@ pub struct Node {
     /// against a later majority, or a cluster whose nodes are replaced one by one would lose it.
     written_off: BTreeSet<NodeId>,
     majority: Majority,
-    /// Whether the operator was told that a majority is lacking.
-    told_of_minority: bool,
-    /// When the operator is to be told next that no cluster is found.
-    told_at: Moment,
-    /// Who said that a cluster has no room for this node, and how many members it takes.
-    full: Option<(SocketAddr, u32)>,
-    told_of_dispute: Seldom,
-    told_unheard: Seldom,
+    warnings: Warnings,
     /// When this node came into its cluster.
     entered: Option<Moment>,
     /// It has been ready since it started.
@@ -128,11 +118,7 @@ impl Node {
             heartbeats,
             written_off: BTreeSet::new(),
             majority: Majority::default(),
-            told_of_minority: false,
-            told_at: now + NO_CLUSTER_TOLD_AFTER,
-            full: None,
-            told_of_dispute: Seldom::default(),
-            told_unheard: Seldom::default(),
+            warnings: Warnings::new(now),
             entered: None,
             was_ready: false,
             unserved_since: None,
@@ -278,12 +264,8 @@ impl Node {
             self.stale = true;
         }
         self.pump(now);
-        if now >= self.told_at && !self.gossip.cluster().is_some() && !self.stopped {
-            self.told_at = now + NO_CLUSTER_TOLD_EVERY;
-            self.actions.push_back(NodeAction::Warn(self.full.take().map_or_else(
-                || advice::no_cluster(&self.gossip),
-                |(by, max)| advice::full(by, max),
-            )));
+        if !self.stopped {
+            self.actions.extend(self.warnings.no_cluster(now, &self.gossip).map(NodeAction::Warn));
         }
         self.depart_if_done(now);
     }
@@ -355,7 +337,7 @@ impl Node {
             Event::CreateRefused { by } => {
                 self.actions.push_back(NodeAction::Stop(Stop::CreateRefused { by }));
             }
-            Event::Full { by, members_max } => self.full = Some((by, members_max)),
+            Event::Full { by, members_max } => self.warnings.note_full(by, members_max),
             Event::Disputed { cluster, by } => {
                 let member = self.gossip.members().find(|member| member.peer == by);
                 let name = member.map(|member| member.name.clone());
@@ -369,7 +351,7 @@ impl Node {
     }
 
     fn tell_of_two_clusters(&mut self, now: Moment, what: impl FnOnce() -> String) {
-        if self.told_of_dispute.may(now) {
+        if self.warnings.two_clusters_are_due(now) {
             self.actions.push_back(NodeAction::Warn(what()));
         }
     }

@@ -66,7 +66,7 @@ impl Node {
         let unheard = self.entered.is_some_and(|entered| now.since(entered) >= UNHEARD)
             && self.gossip.me().said == State::Joining
             && self.supporters(now) == 0;
-        if unheard && self.told_unheard.may(now) {
+        if unheard && self.warnings.unheard_is_due(now) {
             let peer = self.gossip.me().peer;
             self.actions.push_back(NodeAction::Warn(advice::unheard(peer)));
         }

@@ -99,10 +99,7 @@ impl Node {
                 self.written_off.insert(member.id);
             }
         }
-        if members.majority || absent == 0 {
-            // Told again if it is lost again.
-            self.told_of_minority = false;
-        } else if !std::mem::replace(&mut self.told_of_minority, true) {
+        if self.warnings.minority_is_due(!members.majority && absent > 0) {
             self.actions.push_back(NodeAction::Warn(minority(absent)));
         }
     }
