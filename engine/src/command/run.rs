@@ -33,8 +33,8 @@ pub(crate) fn run(
     reply: &mut Reply<'_>,
 ) {
     match kind {
-        RequestKind::Command => run_one(body, 0, spans, (false, refusal), keyspace, reply),
-        RequestKind::Sweep => run_one(body, 0, spans, (true, refusal), keyspace, reply),
+        RequestKind::Command => run_one(body, 0, spans, false, refusal, keyspace, reply),
+        RequestKind::Sweep => run_one(body, 0, spans, true, refusal, keyspace, reply),
         RequestKind::Unit => {
             match refusal.filter(|_| needs_memory(body, spans)) {
                 Some(text) => reply.error(&discarded(text)),
@@ -73,7 +73,7 @@ fn run_unit(
         let start = answers.len();
         let mut answer = Reply::new(&mut answers, resp3);
         let expectation = body[at..].starts_with(EXPECT_HEAD);
-        let end = run_one(body, at, spans, (expectation, None), keyspace, &mut answer);
+        let end = run_one(body, at, spans, expectation, None, keyspace, &mut answer);
         if end <= at {
             return reply.error("ERR malformed unit");
         }
@@ -103,7 +103,8 @@ fn run_one(
     body: &[u8],
     at: usize,
     spans: &mut Vec<Span>,
-    (internal, refusal): (bool, Option<&str>),
+    internal: bool,
+    refusal: Option<&str>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) -> usize {

@@ -46,7 +46,7 @@ use files::Files;
 use handoff::Wiring;
 use listeners::Sockets;
 use pin::Pinning;
-use reactor::Reactor;
+use reactor::{Equipment, Reactor};
 use shards::{Own, Shards};
 use worker::Worker;
 
@@ -99,17 +99,10 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     )
     .map_err(ServeError::System)?;
     let (wiring, pinning, workers) =
-        start_shards(config, (me, &keys), &shared, (&bell, &requests), clock)?;
-    let mut reactor = Reactor::new(
-        config,
-        (me, keys),
-        clock,
-        (poll, bell),
-        sockets,
-        (wiring, pinning),
-        (view, requests),
-        shared,
-    )?;
+        start_shards(config, me, keys.as_ref(), &shared, &bell, &requests, clock)?;
+    let equipment =
+        Equipment { clock, poll, bell, sockets, wiring, pinning, view, requests, shared };
+    let mut reactor = Reactor::new(config, me, keys, equipment)?;
     log::info!("{}", described(config));
     let result = reactor.run();
     reactor.stop_shards();
@@ -141,9 +134,11 @@ fn described(config: &Config) -> String {
 /// Starts a thread for each shard and wires them to the reactor and to each other.
 fn start_shards(
     config: &Config,
-    (me, keys): (NodeId, &Option<Keys>),
+    me: NodeId,
+    keys: Option<&Keys>,
     shared: &Arc<[Shared]>,
-    (reactor, requests): (&Arc<Doorbell>, &Arc<Requests>),
+    reactor: &Arc<Doorbell>,
+    requests: &Arc<Requests>,
     clock: Clock,
 ) -> Result<(Wiring, Pinning, Vec<JoinHandle<()>>), ServeError> {
     let shards = config.shards.get();

@@ -87,18 +87,29 @@ pub(super) struct Reactor {
     stop_at: Option<Moment>,
 }
 
+/// What is opened and started before the reactor, which takes it over.
+#[derive(Debug)]
+pub(super) struct Equipment {
+    pub(super) clock: Clock,
+    pub(super) poll: Poll,
+    pub(super) bell: Arc<Doorbell>,
+    pub(super) sockets: Sockets,
+    pub(super) wiring: Wiring,
+    pub(super) pinning: Pinning,
+    pub(super) view: Arc<View>,
+    pub(super) requests: Arc<Requests>,
+    pub(super) shared: Arc<[Shared]>,
+}
+
 impl Reactor {
-    #[expect(clippy::too_many_arguments, reason = "one place puts a node together")]
     pub(super) fn new(
         config: &Config,
-        (me, keys): (NodeId, Option<Keys>),
-        clock: Clock,
-        (poll, bell): (Poll, Arc<Doorbell>),
-        mut sockets: Sockets,
-        (wiring, pinning): (Wiring, Pinning),
-        (view, requests): (Arc<View>, Arc<Requests>),
-        shared: Arc<[Shared]>,
+        me: NodeId,
+        keys: Option<Keys>,
+        equipment: Equipment,
     ) -> Result<Self, ServeError> {
+        let Equipment { clock, poll, bell, mut sockets, wiring, pinning, view, requests, shared } =
+            equipment;
         let registry = poll.registry();
         for (place, listener) in sockets.listeners.iter_mut().enumerate() {
             registry

@@ -115,7 +115,9 @@ impl Group {
     pub(super) fn receive_canvass(
         &mut self,
         from: NodeId,
-        (pre, last, given_up): (bool, Version, Term),
+        pre: bool,
+        last: Version,
+        given_up: Term,
         support: &dyn Support,
         out: &mut Vec<Effect>,
     ) {

@@ -66,7 +66,7 @@ impl Group {
             }
             Body::Stand(last) => self.receive_stand(from, term, last, support, out),
             Body::Canvass { pre, last, given_up } => {
-                self.receive_canvass(from, (pre, last, given_up), support, out);
+                self.receive_canvass(from, pre, last, given_up, support, out);
             }
             Body::Vote { pre } => self.receive_vote(from, pre, support, out),
             Body::Inquire(_) | Body::Released(_) => {}

@@ -101,7 +101,8 @@ impl Known {
     pub(crate) fn react(
         &self,
         node: Node,
-        (epochs, lapsed): (Epochs, bool),
+        epochs: Epochs,
+        lapsed: bool,
         replica: Kept<Replica>,
         event: Event,
     ) -> Kept<Outcome> {

@@ -165,8 +165,8 @@ impl World {
         let places = &mut self.slots[usize::from(slot)];
         let epochs = &mut self.epochs[usize::from(node)];
         let before = places.replicas[usize::from(node)];
-        let outcome = known.react(node, (*epochs, lapsed), before, event);
-        if lapsed && known.react(node, (*epochs, false), before, event) == outcome {
+        let outcome = known.react(node, *epochs, lapsed, before, event);
+        if lapsed && known.react(node, *epochs, false, before, event) == outcome {
             return false;
         }
         let changed =

@@ -373,7 +373,7 @@ fn write_slot_message(mut to: wire::slot_message::Builder<'_>, message: &SlotMes
     to.set_era(message.era.0);
     match &message.body {
         Body::Append { prev, committed, changes } => {
-            write_append(to, message.term, (*prev, *committed), changes);
+            write_append(to, message.term, *prev, *committed, changes);
         }
         Body::Ack { member: false, .. } => to.set_absent(()),
         Body::Ack { last, epoch, config, .. } => {
@@ -418,7 +418,8 @@ fn write_slot_message(mut to: wire::slot_message::Builder<'_>, message: &SlotMes
 fn write_append(
     to: wire::slot_message::Builder<'_>,
     term: Term,
-    (prev, committed): (Version, Version),
+    prev: Version,
+    committed: Version,
     changes: &[Change],
 ) {
     if let [Change { version, kind: ChangeKind::Data(records) }] = changes

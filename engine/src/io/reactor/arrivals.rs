@@ -17,6 +17,17 @@ use crate::shard::Door;
 /// Connections taken in at once at most, so that datagrams get their turn.
 const ACCEPT_MAX: usize = 256;
 
+/// When a listener that has given no connection is asked again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Retry {
+    /// Nobody waits, and the system will say when somebody does.
+    OnEvent,
+    /// Only this one try has failed.
+    AtOnce,
+    /// Files or memory are lacking, and no event says when there are some.
+    Later,
+}
+
 impl Reactor {
     /// Takes in who waits at the doors.
     pub(super) fn accept(&mut self, now: Moment) {
@@ -33,7 +44,9 @@ impl Reactor {
                     },
                     Err(error) => {
                         let told = &mut self.told_of_accepts;
-                        (listener.more, listener.starved) = Self::accept_failed(told, now, &error);
+                        let retry = Self::accept_failed(told, now, &error);
+                        listener.more = retry == Retry::AtOnce;
+                        listener.starved = retry == Retry::Later;
                         break;
                     }
                 }
@@ -49,17 +62,17 @@ impl Reactor {
         self.waiting[shard].push_back(handoff);
     }
 
-    /// Whether it is worth trying again: at once, or later.
-    fn accept_failed(told: &mut Seldom, now: Moment, error: &io::Error) -> (bool, bool) {
+    /// When it is worth trying again.
+    fn accept_failed(told: &mut Seldom, now: Moment, error: &io::Error) -> Retry {
         match error.kind() {
-            io::ErrorKind::WouldBlock => return (false, false),
-            io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted => return (true, false),
+            io::ErrorKind::WouldBlock => return Retry::OnEvent,
+            io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted => return Retry::AtOnce,
             _ => {}
         }
         if told.may(now) {
             log::warn!("a connection cannot be taken in: {error} (see `ulimit -n`)");
         }
-        (false, true)
+        Retry::Later
     }
 
     fn take_client(&mut self, mut stream: TcpStream, address: SocketAddr, door: Door) {

@@ -32,13 +32,13 @@ impl Checkup {
 #[cold]
 fn read() -> Option<[u64; 4]> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    vitals(&stat, (clock_ticks_per_second(), page_size() as u64))
+    vitals(&stat, clock_ticks_per_second(), page_size() as u64)
 }
 
 /// The number of the process, the bytes of memory that it has, and the microseconds of processors
 /// that it and the system for it took, out of what the system says in ticks and pages (source:
 /// proc(5)).
-fn vitals(stat: &str, (ticks_per_second, page_bytes): (u64, u64)) -> Option<[u64; 4]> {
+fn vitals(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<[u64; 4]> {
     let (id, rest) = stat.split_once(" (")?;
     // Behind the name, which may hold anything, comes field 3.
     let fields: Vec<&str> = rest.rsplit_once(") ")?.1.split_whitespace().collect();
@@ -54,8 +54,8 @@ mod tests {
     #[test]
     fn what_the_system_says_is_read() {
         let stat = "77 (a) b) S 1 7 7 0 -1 4194560 5 0 0 0 150 50 0 0 20 0 3 0 1234 9 25 18446 1\n";
-        assert_eq!(vitals(stat, (100, 4096)), Some([77, 25 * 4096, 1_500_000, 500_000]));
-        assert_eq!(vitals("", (100, 4096)), None);
+        assert_eq!(vitals(stat, 100, 4096), Some([77, 25 * 4096, 1_500_000, 500_000]));
+        assert_eq!(vitals("", 100, 4096), None);
     }
 
     #[test]
