@@ -22,13 +22,13 @@ use crate::upstream::node::Node;
 use crate::upstream::stream::Stream;
 
 /// What a request reads.
-struct Asked {
+struct Reading {
     key: Bytes,
     conditions: Conditions,
     json: bool,
 }
 
-impl Asked {
+impl Reading {
     fn of<B>(request: &Request<B>) -> Result<Self, Problem> {
         let bad = |error: &dyn ToString| Problem::new(Kind::BadRequest, error.to_string());
         let key = route::key(request.uri().path());
@@ -60,7 +60,7 @@ impl Asked {
 impl Service {
     /// GET and HEAD, which differ in nothing but the bytes of the value.
     pub(super) async fn read<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
-        let asked = Asked::of(request)?;
+        let asked = Reading::of(request)?;
         // How long JSON is shows once it is written.
         let length_alone = request.method() == Method::HEAD && !asked.json;
         let kind = if length_alone { GetKind::Head } else { GetKind::UpTo(SMALL_BYTES_MAX as u32) };
@@ -81,7 +81,7 @@ impl Service {
     }
 
     /// A value that was too long to come with others, on a connection of its own.
-    async fn read_long(&self, asked: &Asked) -> Result<Reply, Problem> {
+    async fn read_long(&self, asked: &Reading) -> Result<Reply, Problem> {
         let failed = |failure: Failure| {
             self.cluster.note(&failure);
             no_answer(&failure, false)
@@ -118,7 +118,7 @@ impl Service {
     /// and keeps it until it is written: escapes make a value up to six times as long.
     async fn given(
         &self,
-        asked: &Asked,
+        asked: &Reading,
         representation: &Representation,
         meta: &[u8],
         value: Bytes,

@@ -22,12 +22,12 @@ use crate::upstream::stream::Stream;
 const LOOKS_MAX: usize = 4;
 
 /// What a request writes.
-struct Asked {
+struct Writing {
     key: Bytes,
     conditions: Conditions,
 }
 
-impl Asked {
+impl Writing {
     fn of<B>(request: &Request<B>) -> Result<Self, Problem> {
         let key = route::key(request.uri().path());
         let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
@@ -66,7 +66,7 @@ impl Put {
 
 impl Service {
     pub(super) async fn put(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
-        let asked = Asked::of(&request)?;
+        let asked = Writing::of(&request)?;
         let put = Put::of(&request)?;
         let mut body = request.into_body();
         let length = body.size_hint().exact();
@@ -94,7 +94,7 @@ impl Service {
 
     pub(super) async fn delete<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
         let bad = |error: BadQuery| Problem::new(Kind::BadRequest, error);
-        let asked = Asked::of(request)?;
+        let asked = Writing::of(request)?;
         let [missing] = query::parse(request.uri().query(), ["missing"]).map_err(bad)?;
         if let Some(other) = missing.as_deref().filter(|given| *given != b"ok") {
             let (name, given) = ("missing", query::shown(other));
@@ -117,7 +117,7 @@ impl Service {
     /// Writes under the conditions asked for.
     async fn change<'a>(
         &self,
-        asked: &Asked,
+        asked: &Writing,
         write: impl Fn(Condition) -> Op<'a>,
     ) -> Result<Answer, Problem> {
         if let Some(condition) = asked.conditions.single() {
@@ -142,7 +142,7 @@ impl Service {
 
     /// Checks conditions that the store does not know. Inside: what holds as long as nothing
     /// changes, or the version that does not meet them.
-    async fn look(&self, asked: &Asked) -> Result<Result<Condition, Option<u64>>, Problem> {
+    async fn look(&self, asked: &Writing) -> Result<Result<Condition, Option<u64>>, Problem> {
         let current = match self.cluster.call(&asked.key, Op::Get(GetKind::Head)).await {
             Ok(Answer::Entry(entry)) => Some(entry.version),
             Ok(Answer::Absent) => None,
@@ -165,7 +165,7 @@ impl Service {
     /// Copies a long value to the node in pieces, on a connection of its own.
     async fn put_long(
         &self,
-        asked: &Asked,
+        asked: &Writing,
         put: &Put,
         bytes: u32,
         mut from: From,

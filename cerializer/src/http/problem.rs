@@ -220,7 +220,7 @@ impl Problem {
 
     fn body(&self) -> Vec<u8> {
         let (word, status) = self.kind.parts();
-        json(&Body {
+        json(&Details {
             kind: format!("urn:piccolo:problem:{word}"),
             title: self.kind.title(),
             status: status.as_u16(),
@@ -232,7 +232,7 @@ impl Problem {
 }
 
 #[derive(Serialize)]
-struct Body<'a> {
+struct Details<'a> {
     #[serde(rename = "type")]
     kind: String,
     title: &'static str,

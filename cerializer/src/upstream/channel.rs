@@ -29,7 +29,7 @@ const STALL: Duration = Duration::from_millis(250);
 
 /// What a connection to a node needs to know.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct Endpoint {
     /// Where the node is, as `HOST:PORT`.
     pub address: String,
     /// What it asks for.
@@ -51,7 +51,7 @@ pub type Pending = oneshot::Receiver<Result<Answer, Failure>>;
 
 #[derive(Debug)]
 struct State {
-    settings: Settings,
+    endpoint: Endpoint,
     /// Without its socket; there is none in it while the connection is being made.
     conversation: Option<Conversation>,
     waiting: VecDeque<Waiting>,
@@ -74,11 +74,11 @@ impl Channel {
     /// # Errors
     ///
     /// As [`Socket::connect`].
-    pub async fn connect(settings: Settings) -> Result<Self, Failure> {
+    pub async fn connect(endpoint: Endpoint) -> Result<Self, Failure> {
         let Socket { stream, conversation, .. } =
-            Socket::connect(&settings.address, settings.password.as_deref(), false).await?;
+            Socket::connect(&endpoint.address, endpoint.password.as_deref(), false).await?;
         let state = State {
-            settings,
+            endpoint,
             conversation: Some(conversation),
             waiting: VecDeque::new(),
             failed: None,
@@ -102,7 +102,7 @@ impl Channel {
             return Err(state.unsent());
         };
         let waiting = state.waiting.len();
-        if waiting >= state.settings.requests_max {
+        if waiting >= state.endpoint.requests_max {
             return Err(Failure::Full { waiting });
         }
         match conversation.ask(key, op) {
@@ -115,7 +115,7 @@ impl Channel {
         }
         let slot = (!key.is_empty()).then(|| slot_of(key));
         let (tell, pending) = oneshot::channel();
-        let since = state.settings.clock.millis();
+        let since = state.endpoint.clock.millis();
         state.waiting.push_back(Waiting { since, slot, tell });
         state.wake();
         Ok(pending)
@@ -131,18 +131,18 @@ impl Channel {
     pub fn stalled(&self) -> Option<Option<Slot>> {
         let state = self.0.borrow();
         let oldest = state.waiting.front()?;
-        state.settings.clock.passed(oldest.since, STALL).then_some(oldest.slot)
+        state.endpoint.clock.passed(oldest.since, STALL).then_some(oldest.slot)
     }
 
     /// Gives up if the oldest request has waited too long: what is behind it will not come either,
     /// since answers come in order.
     pub fn check(&self) {
         let mut state = self.0.borrow_mut();
-        let settings = &state.settings;
+        let endpoint = &state.endpoint;
         let late = state
             .waiting
             .front()
-            .is_some_and(|oldest| settings.clock.passed(oldest.since, settings.node_timeout));
+            .is_some_and(|oldest| endpoint.clock.passed(oldest.since, endpoint.node_timeout));
         if late {
             state.fail(&Failure::Timeout);
         }
@@ -161,7 +161,7 @@ impl Channel {
         let why = poll_fn(|cx| driver.turn(cx)).await;
         let mut state = driver.state.borrow_mut();
         if let Some(why) = &why {
-            log::warn!("{}: {why}", state.settings.address);
+            log::warn!("{}: {why}", state.endpoint.address);
         }
         let why = why.unwrap_or_else(|| "the node is no member any more".to_owned());
         state.fail(&Failure::Lost { sent: false, why });

@@ -13,7 +13,7 @@ use piccolo_schema::kv::{self, Op, Reason, Topology};
 use tokio::sync::Notify;
 
 use super::answer::{Answer, Failure};
-use super::channel::Settings;
+use super::channel::Endpoint;
 use super::lane::Lane;
 use super::node::Node;
 use super::stream::Stream;
@@ -307,7 +307,7 @@ impl Cluster {
         for address in addresses.iter().copied().chain(&self.seeds) {
             let node = before.remove(address);
             let node = node.or_else(|| known.by_address.get(address).cloned());
-            let node = node.unwrap_or_else(|| Node::new(self.settings(address)));
+            let node = node.unwrap_or_else(|| Node::new(self.endpoint(address)));
             known.by_address.insert(address.clone(), node);
         }
         let by_address = &known.by_address;
@@ -319,8 +319,8 @@ impl Cluster {
         }
     }
 
-    fn settings(&self, address: &str) -> Settings {
-        Settings {
+    fn endpoint(&self, address: &str) -> Endpoint {
+        Endpoint {
             address: address.to_owned(),
             password: self.password.clone(),
             requests_max: self.requests_max,

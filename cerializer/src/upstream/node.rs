@@ -9,7 +9,7 @@ use piccolo_schema::kv::Op;
 use tokio::sync::Mutex;
 
 use super::answer::{Answer, Failure};
-use super::channel::{Channel, Pending, Settings};
+use super::channel::{Channel, Endpoint, Pending};
 use super::lane::Lane;
 use super::stream::Stream;
 
@@ -29,7 +29,7 @@ const ASIDE_MAX: usize = 8;
 /// A node as cerializer reaches it.
 #[derive(Debug)]
 pub struct Node {
-    settings: Settings,
+    endpoint: Endpoint,
     lanes: [Shared; Lane::ALL.len()],
     /// Connections on which a request waits for long, and on which nothing more is asked.
     aside: RefCell<Vec<Channel>>,
@@ -56,9 +56,9 @@ impl Shared {
 
 impl Node {
     /// A node that is not connected to yet.
-    pub fn new(settings: Settings) -> Rc<Self> {
+    pub fn new(endpoint: Endpoint) -> Rc<Self> {
         Rc::new(Self {
-            settings,
+            endpoint,
             lanes: Default::default(),
             aside: RefCell::new(Vec::new()),
             failed: RefCell::new(None),
@@ -70,7 +70,7 @@ impl Node {
 
     /// Where it is.
     pub fn address(&self) -> &str {
-        &self.settings.address
+        &self.endpoint.address
     }
 
     /// Whether it can be asked at once.
@@ -115,7 +115,7 @@ impl Node {
             return Ok(channel);
         }
         self.rested()?;
-        match Channel::connect(self.settings.clone()).await {
+        match Channel::connect(self.endpoint.clone()).await {
             Ok(channel) => {
                 log::info!("connected to {}", self.address());
                 if self.retired.get() {
@@ -141,7 +141,7 @@ impl Node {
             }
         }
         self.rested()?;
-        let password = self.settings.password.as_deref();
+        let password = self.endpoint.password.as_deref();
         let stream = Stream::connect(self.address(), password).await;
         stream.map_err(|failure| self.remember(failure))
     }
@@ -196,14 +196,14 @@ impl Node {
     fn rested(&self) -> Result<(), Failure> {
         let failed = self.failed.borrow();
         match failed.as_ref() {
-            Some((at, failure)) if !self.settings.clock.passed(*at, REST) => Err(failure.clone()),
+            Some((at, failure)) if !self.endpoint.clock.passed(*at, REST) => Err(failure.clone()),
             _ => Ok(()),
         }
     }
 
     /// Says in the log what is wrong, unless that was said lately.
     pub fn complain(&self, why: &str) {
-        let clock = &self.settings.clock;
+        let clock = &self.endpoint.clock;
         let mut told = self.told.borrow_mut();
         if told.as_ref().is_none_or(|(at, text)| text != why || clock.passed(*at, TOLD_PAUSE)) {
             log::warn!("{}: {why}", self.address());
@@ -213,7 +213,7 @@ impl Node {
 
     fn remember(&self, failure: Failure) -> Failure {
         self.complain(&failure.to_string());
-        *self.failed.borrow_mut() = Some((self.settings.clock.millis(), failure.clone()));
+        *self.failed.borrow_mut() = Some((self.endpoint.clock.millis(), failure.clone()));
         failure
     }
 }

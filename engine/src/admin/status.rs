@@ -77,12 +77,12 @@ pub struct Status {
     pub nodes: Vec<NodeHealth>,
     /// What the reactor has counted; for metrics alone.
     #[serde(skip)]
-    pub counts: Counts,
+    pub counts: ReactorCounts,
 }
 
 /// What the reactor has counted since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct ReactorCounts {
     /// By gossip.
     pub gossip: piccolo_gossip::Stats,
     /// Other nodes that support this one as a leader.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::status::{
-    Counts, MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ShardStatus,
+    MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ReactorCounts, ShardStatus,
     SlotRangeStatus,
 };
 use super::*;
@@ -71,7 +71,7 @@ fn status() -> Status {
         copies: 3,
         moves_paused: false,
         nodes: vec![health("anna", 30), health("ben", 0)],
-        counts: Counts::default(),
+        counts: ReactorCounts::default(),
     }
 }
 

@@ -18,7 +18,7 @@ pub const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What a node answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct HttpResponse {
     /// Status of HTTP.
     pub status: u16,
     /// The body.
@@ -70,7 +70,7 @@ pub fn exchange(
     address: &str,
     path: &str,
     patience: Duration,
-) -> Result<Answer, CliError> {
+) -> Result<HttpResponse, CliError> {
     let deadline = Deadline::after(patience);
     let unreachable = |error: io::Error| unreachable(address, &error);
     let mut stream = connect(address, deadline).map_err(unreachable)?;
@@ -125,7 +125,7 @@ fn left(deadline: Deadline) -> io::Result<Duration> {
 }
 
 /// Splits an answer; none if it is no complete HTTP with a length.
-fn parse(bytes: &[u8]) -> Option<Answer> {
+fn parse(bytes: &[u8]) -> Option<HttpResponse> {
     let head_bytes = bytes.windows(4).position(|four| four == b"\r\n\r\n")?;
     let head = std::str::from_utf8(bytes.get(..head_bytes)?).ok()?;
     let (first, headers) = head.split_once("\r\n").unwrap_or((head, ""));
@@ -135,11 +135,11 @@ fn parse(bytes: &[u8]) -> Option<Answer> {
         name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>().ok())?
     })?;
     let body = bytes.get(head_bytes + 4..)?.get(..length)?;
-    Some(Answer { status, body: body.to_vec() })
+    Some(HttpResponse { status, body: body.to_vec() })
 }
 
 /// The body, if the status is the one wanted; else the node's own words as an error.
-fn accepted(address: &str, answer: Answer, wanted: u16) -> Result<Vec<u8>, CliError> {
+fn accepted(address: &str, answer: HttpResponse, wanted: u16) -> Result<Vec<u8>, CliError> {
     if answer.status == wanted {
         return Ok(answer.body);
     }

@@ -55,20 +55,20 @@ fn both<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<'a>, Key<'a>) {
 }
 
 /// What a key holds. Copied: writing the one key may move the other's entry.
-struct Held {
+struct CopiedEntry {
     value: Vec<u8>,
     meta: Vec<u8>,
     expires: Option<UnixMillis>,
 }
 
-impl Held {
+impl CopiedEntry {
     fn put(&self, to: Key<'_>, keyspace: &mut Keyspace<'_>) {
         keyspace.put_meta(to, &self.value, &self.meta, self.expires);
     }
 }
 
-fn held(key: Key<'_>, keyspace: &mut Keyspace<'_>) -> Option<Held> {
-    keyspace.get(key).map(|entry| Held {
+fn held(key: Key<'_>, keyspace: &mut Keyspace<'_>) -> Option<CopiedEntry> {
+    keyspace.get(key).map(|entry| CopiedEntry {
         value: entry.value.to_vec(),
         meta: entry.meta.to_vec(),
         expires: entry.expires,

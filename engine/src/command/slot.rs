@@ -44,7 +44,7 @@ pub(super) fn count(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply
 /// hash is at least `cursor`, fewer if their keys are long; replies the cursor to go on from, null
 /// at the end, and the keys.
 pub(super) fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let Some(scan) = Scan::parse(args) else { return BadArgument::Syntax.write(reply) };
+    let Some(scan) = ScanStep::parse(args) else { return BadArgument::Syntax.write(reply) };
     let mut found = Found::default();
     let next = keyspace.walk(scan.from, scan.entries_max, |_, key| {
         if scan.strings && scan.pattern.is_none_or(|pattern| glob::matches(pattern, key)) {
@@ -106,7 +106,7 @@ fn version_of(args: &Args<'_>, keyspace: &mut Keyspace<'_>) -> u64 {
     keyspace.get(key_at(args, keyspace, 1)).map_or(0, |entry| entry.version.packed())
 }
 
-struct Scan<'a> {
+struct ScanStep<'a> {
     from: u64,
     entries_max: usize,
     pattern: Option<&'a [u8]>,
@@ -114,7 +114,7 @@ struct Scan<'a> {
     strings: bool,
 }
 
-impl<'a> Scan<'a> {
+impl<'a> ScanStep<'a> {
     fn parse(args: &Args<'a>) -> Option<Self> {
         let from = number::parse_u64(args.get(1))?;
         let count = usize::try_from(number::parse_u64(args.get(2))?).ok()?;

@@ -8,7 +8,7 @@ use piccolo_program::value::whole;
 
 /// The flags as clap reads them, whoever said them.
 #[derive(Args, Debug)]
-struct Flags {
+struct ClapFlags {
     /// Begin a new cluster, of this node alone
     #[arg(long, env = "PICCOLO_CREATE")]
     create: bool,
@@ -48,7 +48,7 @@ impl StartFlags {
 
     /// What `source` said.
     fn of(matches: &ArgMatches, source: ValueSource) -> Result<Self, clap::Error> {
-        let Flags { create, join, expect } = Flags::from_arg_matches(matches)?;
+        let ClapFlags { create, join, expect } = ClapFlags::from_arg_matches(matches)?;
         let said = |name| matches.value_source(name) == Some(source);
         Ok(Self {
             create: said("create").then_some(create),
@@ -60,11 +60,11 @@ impl StartFlags {
 
 impl Args for StartFlags {
     fn augment_args(command: Command) -> Command {
-        Flags::augment_args(command)
+        ClapFlags::augment_args(command)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        Flags::augment_args_for_update(command)
+        ClapFlags::augment_args_for_update(command)
     }
 }
 

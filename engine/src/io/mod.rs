@@ -47,7 +47,7 @@ use handoff::Wiring;
 use listeners::Sockets;
 use pin::Pinning;
 use reactor::{Equipment, Reactor};
-use shards::{Own, Shards};
+use shards::{OwnShard, Shards};
 use worker::Worker;
 
 /// Runs a node until it is told to stop.
@@ -181,7 +181,7 @@ fn start_shards(
         let spawned = std::thread::Builder::new().name(format!("shard-{index}")).spawn(move || {
             pin::pin(core);
             tell.send(gettid()).unwrap_or_default();
-            Worker::new(Own::new(all, index), poll, end, clock).run();
+            Worker::new(OwnShard::new(all, index), poll, end, clock).run();
         });
         threads.push(spawned.map_err(ServeError::System)?);
     }

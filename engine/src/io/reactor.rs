@@ -25,7 +25,7 @@ use super::resolver::Resolver;
 use super::signals::Signals;
 use super::status::{self, RouteTable};
 use super::strangers::Strangers;
-use crate::admin::status::Counts;
+use crate::admin::status::ReactorCounts;
 use crate::admin::{Requests, Status, View};
 use crate::config::Config;
 use crate::node::{Node, NodeAction, NodeConfig, Observed, Progress, Stop};
@@ -69,7 +69,7 @@ pub(super) struct Reactor {
     requests: Arc<Requests>,
     shared: Arc<[Shared]>,
     routes: RouteTable,
-    counts: Counts,
+    counts: ReactorCounts,
     progress: Progress,
     accepted: u64,
     /// Those of them that are clients.
@@ -151,7 +151,7 @@ impl Reactor {
             requests,
             shared,
             routes: RouteTable::new(),
-            counts: Counts::default(),
+            counts: ReactorCounts::default(),
             progress: Progress::default(),
             accepted: 0,
             clients_taken: 0,

@@ -14,14 +14,14 @@ use super::doorbell::Doorbell;
 use crate::seldom::Seldom;
 
 /// What the system said of one name.
-type Answer = io::Result<Vec<SocketAddr>>;
+type Resolved = io::Result<Vec<SocketAddr>>;
 
 /// Resolves the same names whenever asked.
 #[derive(Debug)]
 pub(super) struct Resolver {
     names: Arc<[String]>,
     /// One answer for each name, in order.
-    answers: Arc<ArrayQueue<Vec<Answer>>>,
+    answers: Arc<ArrayQueue<Vec<Resolved>>>,
     busy: Arc<AtomicBool>,
     bell: Arc<Doorbell>,
     unresolved: Unresolved,
@@ -82,7 +82,7 @@ impl Resolver {
 
 impl Unresolved {
     /// What is to be said of an answer, if anything.
-    fn note(&mut self, now: Moment, name: &str, answer: &Answer) -> Option<(Level, String)> {
+    fn note(&mut self, now: Moment, name: &str, answer: &Resolved) -> Option<(Level, String)> {
         match answer {
             Ok(addresses) => self.0.remove(name).map(|_| {
                 let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
@@ -108,8 +108,8 @@ mod tests {
     #[test]
     fn a_name_without_an_address_is_told_at_once_then_once_a_minute_and_when_it_is_over() {
         let (mut unresolved, start) = (Unresolved::default(), Moment(9));
-        let failed = || Answer::Err(io::Error::other("no such host"));
-        let mut at = |second, answer: Answer| {
+        let failed = || Resolved::Err(io::Error::other("no such host"));
+        let mut at = |second, answer: Resolved| {
             unresolved.note(start + Duration::from_secs(second), "a:1", &answer)
         };
         let told: Vec<u64> = (0..130).filter(|second| at(*second, failed()).is_some()).collect();

@@ -10,18 +10,18 @@ use crate::shard::{Shard, Siblings};
 
 /// All shards of a node, by number.
 #[derive(Debug)]
-pub(super) struct Shards(Box<[Place]>);
+pub(super) struct Shards(Box<[Padded]>);
 
 /// Neighbours in memory must not share a line of the cache.
 #[derive(Debug)]
 #[repr(align(128))]
-struct Place(Mutex<Shard>);
+struct Padded(Mutex<Shard>);
 
 impl Shards {
     /// They stay until the process ends: giving back millions of entries one by one takes seconds.
     pub(super) fn stay(shards: impl IntoIterator<Item = Shard>) -> &'static Self {
         Box::leak(Box::new(Self(
-            shards.into_iter().map(|shard| Place(Mutex::new(shard))).collect(),
+            shards.into_iter().map(|shard| Padded(Mutex::new(shard))).collect(),
         )))
     }
 
@@ -38,13 +38,13 @@ impl Shards {
 
 /// A thread's own shard, and its siblings.
 #[derive(Debug)]
-pub(super) struct Own {
+pub(super) struct OwnShard {
     shards: &'static Shards,
     index: u16,
     held: Option<MutexGuard<'static, Shard>>,
 }
 
-impl Own {
+impl OwnShard {
     pub(super) fn new(shards: &'static Shards, index: u16) -> Self {
         Self { shards, index, held: None }
     }

@@ -9,7 +9,7 @@ use piccolo_schema::time::Moment;
 
 use crate::admin::Status;
 use crate::admin::status::{
-    Counts, MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ShardStatus,
+    MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ReactorCounts, ShardStatus,
     SlotRangeStatus,
 };
 use crate::node::{Moved, Node, Progress, ToMove};
@@ -127,7 +127,7 @@ pub(super) fn status(
     routes: &RouteTable,
     shared: &[Shared],
     uptime_seconds: u64,
-    counts: &Counts,
+    counts: &ReactorCounts,
 ) -> Status {
     // INFO tells it, too.
     Shared::tell_rejected(shared, counts.clients_refused_full + counts.clients_refused_leaving);

@@ -23,7 +23,7 @@ pub(super) struct Strangers {
 
 /// What this node is, for a stranger to make sense beside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stand {
+pub(super) struct OwnState {
     /// Whether it has a key.
     pub(super) keyed: bool,
     /// Whether it is in a cluster.
@@ -37,7 +37,7 @@ impl Strangers {
         now: Moment,
         from: SocketAddr,
         reject: &Reject,
-        stand: Stand,
+        stand: OwnState,
     ) -> Option<String> {
         let text = text(from, reject, stand)?;
         while self.told.front().is_some_and(|&(_, at)| now.since(at) >= seldom::EVERY) {
@@ -66,18 +66,18 @@ fn are_one(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// Nothing if the datagram is not sealed otherwise than ours are.
-fn text(from: SocketAddr, reject: &Reject, stand: Stand) -> Option<String> {
+fn text(from: SocketAddr, reject: &Reject, stand: OwnState) -> Option<String> {
     match (reject, stand) {
-        (Reject::Unauthentic(SealFault::Key), Stand { inside: true, .. }) => Some(format!(
+        (Reject::Unauthentic(SealFault::Key), OwnState { inside: true, .. }) => Some(format!(
             "what {from} sends is not sealed with a key of --cluster-key: if it is to be a \
              member, give it the same file"
         )),
-        (Reject::Unauthentic(SealFault::Key), Stand { inside: false, .. }) => Some(format!(
+        (Reject::Unauthentic(SealFault::Key), OwnState { inside: false, .. }) => Some(format!(
             "what {from} sends is not sealed with a key of --cluster-key, and this node has no \
              cluster yet: one of the two has the wrong key: give both the same file"
         )),
         // A seal that nobody looks for is rubbish behind the message.
-        (Reject::Malformed(Malformed::Encoding), Stand { keyed: false, inside: false }) => {
+        (Reject::Malformed(Malformed::Encoding), OwnState { keyed: false, inside: false }) => {
             Some(format!(
                 "what {from} sends cannot be read, and this node has no cluster yet: if the \
                  others have a --cluster-key, give this node the same file"
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     const KEY: Reject = Reject::Unauthentic(SealFault::Key);
-    const MEMBER: Stand = Stand { keyed: true, inside: true };
+    const MEMBER: OwnState = OwnState { keyed: true, inside: true };
 
     fn sender(host: u8, port: u16) -> SocketAddr {
         SocketAddr::from(([10, 0, 0, host], port))
@@ -147,10 +147,10 @@ mod tests {
         let told = |reject: &Reject, stand| {
             Strangers::default().tell(Moment(0), sender(1, 1), reject, stand)
         };
-        let seeker = told(&KEY, Stand { keyed: true, inside: false }).unwrap();
+        let seeker = told(&KEY, OwnState { keyed: true, inside: false }).unwrap();
         assert!(seeker.contains("one of the two has the wrong key"), "{seeker}");
         let sealed = Reject::Malformed(Malformed::Encoding);
-        let keyless = Stand { keyed: false, inside: false };
+        let keyless = OwnState { keyed: false, inside: false };
         assert!(told(&sealed, keyless).unwrap().contains("give this node the same file"));
         assert_eq!(told(&sealed, MEMBER), None, "noise of the network");
         let replayed = Reject::Unauthentic(SealFault::Replayed);

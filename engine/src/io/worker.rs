@@ -13,7 +13,7 @@ use piccolo_schema::time::Moment;
 use super::clock::Clock;
 use super::doorbell::BELL;
 use super::handoff::{Handoff, ShardEnd};
-use super::shards::Own;
+use super::shards::OwnShard;
 use super::socket::{ReadResult, Socket};
 use crate::admin::AdminRequest;
 use crate::shard::{Action, MeshBatch, StreamKey};
@@ -44,7 +44,7 @@ const FULL_RETRY: Duration = Duration::from_millis(1);
 /// Drives one shard.
 #[derive(Debug)]
 pub(super) struct Worker {
-    shard: Own,
+    shard: OwnShard,
     poll: Poll,
     end: ShardEnd,
     clock: Clock,
@@ -67,7 +67,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(shard: Own, poll: Poll, end: ShardEnd, clock: Clock) -> Self {
+    pub(super) fn new(shard: OwnShard, poll: Poll, end: ShardEnd, clock: Clock) -> Self {
         let waiting = end.outbound.iter().map(|_| None).collect();
         let buffer = vec![0; READ_BYTES].into_boxed_slice();
         Self {

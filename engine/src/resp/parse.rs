@@ -171,8 +171,8 @@ impl Parser {
         }
         let before = spans.len();
         match arguments(&self.limits, buffer, 0, from, at, count, spans) {
-            Ok(Progress::Complete { end }) => Ok(Parsed::Command { end, arguments: count }),
-            Ok(Progress::Incomplete { at, missing, bytes_wanted }) => {
+            Ok(Extent::Complete { end }) => Ok(Parsed::Command { end, arguments: count }),
+            Ok(Extent::Incomplete { at, missing, bytes_wanted }) => {
                 (self.read, self.missing) = (at - from, missing);
                 self.partial.extend(
                     spans.drain(before..).map(|s| Span { start: s.start - from as u32, ..s }),
@@ -204,7 +204,7 @@ impl Parser {
         let (before, at) = (spans.len(), (name.start + name.bytes) as usize + 2);
         spans.push(name);
         let read = arguments(&self.limits, buffer, 0, from, at, count - 1, spans);
-        if let Ok(Progress::Complete { end }) = read {
+        if let Ok(Extent::Complete { end }) = read {
             return Some(end);
         }
         spans.truncate(before);
@@ -219,7 +219,7 @@ impl Parser {
     ) -> Result<Parsed, ProtocolError> {
         let (at, count) = (from + self.read, self.missing);
         match arguments(&self.limits, buffer, from, from, at, count, &mut self.partial)? {
-            Progress::Complete { end } => {
+            Extent::Complete { end } => {
                 let arguments = self.partial.len();
                 let moved =
                     self.partial.iter().map(|s| Span { start: s.start + from as u32, ..*s });
@@ -229,7 +229,7 @@ impl Parser {
                 (self.read, self.missing) = (0, 0);
                 Ok(Parsed::Command { end, arguments })
             }
-            Progress::Incomplete { at, missing, bytes_wanted } => {
+            Extent::Incomplete { at, missing, bytes_wanted } => {
                 (self.read, self.missing) = (at - from, missing);
                 Ok(Parsed::Incomplete { bytes_wanted })
             }
@@ -278,7 +278,7 @@ impl Parser {
     }
 }
 
-enum Progress {
+enum Extent {
     Complete { end: usize },
     Incomplete { at: usize, missing: usize, bytes_wanted: usize },
 }
@@ -294,16 +294,16 @@ fn arguments(
     mut at: usize,
     mut missing: usize,
     spans: &mut Vec<Span>,
-) -> Result<Progress, ProtocolError> {
+) -> Result<Extent, ProtocolError> {
     while missing > 0 {
         let Some(first) = buffer.get(at) else {
-            return Ok(Progress::Incomplete { at, missing, bytes_wanted: 1 });
+            return Ok(Extent::Incomplete { at, missing, bytes_wanted: 1 });
         };
         if *first != b'$' {
             return Err(ProtocolError::NotBulk(*first));
         }
         let Some((length, start)) = header(buffer, at, ProtocolError::Length)? else {
-            return Ok(Progress::Incomplete { at, missing, bytes_wanted: 1 });
+            return Ok(Extent::Incomplete { at, missing, bytes_wanted: 1 });
         };
         let bytes = usize::try_from(length).map_err(|_| ProtocolError::Length)?;
         if bytes > limits.bulk_bytes_max {
@@ -315,13 +315,13 @@ fn arguments(
             return Err(ProtocolError::Command(limits.command_bytes_max));
         }
         if end > buffer.len() {
-            return Ok(Progress::Incomplete { at, missing, bytes_wanted: end - buffer.len() });
+            return Ok(Extent::Incomplete { at, missing, bytes_wanted: end - buffer.len() });
         }
         spans.push(Span { start: (start - base) as u32, bytes: bytes as u32 });
         at = end;
         missing -= 1;
     }
-    Ok(Progress::Complete { end: at })
+    Ok(Extent::Complete { end: at })
 }
 
 /// Reads the line at `buffer[at..]`, one byte of type and an integer, and returns the integer

@@ -15,7 +15,7 @@ use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::part::{ENTRIES_MAX, Part};
 use crate::long::Long;
-use expiry::Sweep;
+use expiry::Round;
 
 pub use walk::WALK_BITS;
 
@@ -32,7 +32,7 @@ pub struct SlotTable {
     parts: Parts,
     entry_bytes: usize,
     /// Where a sweep under way goes on.
-    sweep: Option<Box<Sweep>>,
+    sweep: Option<Box<Round>>,
 }
 
 const _: () = assert!(size_of::<SlotTable>() == 40);
@@ -70,7 +70,7 @@ impl SlotTable {
             Parts::One(part) => part.bucket_bytes(),
             Parts::Many(directory) => directory.table_bytes(),
         };
-        let sweep = if self.sweep.is_some() { size_of::<Sweep>() } else { 0 };
+        let sweep = if self.sweep.is_some() { size_of::<Round>() } else { 0 };
         self.entry_bytes + table + sweep
     }
 

@@ -11,13 +11,13 @@ use crate::protocol::Answer;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Flight {
     pub(super) key: usize,
-    pub(super) kind: Kind,
+    pub(super) kind: Access,
     pub(super) sent: u64,
 }
 
 /// What it asks.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
+pub(super) enum Access {
     /// Writes this number.
     Write(u64),
     /// Reads, knowing this.
@@ -67,16 +67,16 @@ impl Judge {
     }
 
     /// Begins a write, if one may begin now.
-    pub(super) fn begin(&mut self, key: usize) -> Option<Kind> {
+    pub(super) fn begin(&mut self, key: usize) -> Option<Access> {
         let number = self.registers[key].begin()?;
         self.findings.attempted += 1;
-        Some(Kind::Write(number))
+        Some(Access::Write(number))
     }
 
     /// Begins a read by a client.
-    pub(super) fn read(&self, key: usize, client: usize) -> Kind {
+    pub(super) fn read(&self, key: usize, client: usize) -> Access {
         let seen = self.seen[client * self.registers.len() + key];
-        Kind::Read(Known { floor: self.registers[key].floor(), seen })
+        Access::Read(Known { floor: self.registers[key].floor(), seen })
     }
 
     /// Notes what `client` heard from `address`.
@@ -88,11 +88,11 @@ impl Judge {
         answer: Answer<'_>,
     ) {
         match (flight.kind, answer) {
-            (Kind::Write(_), Answer::Done | Answer::Value(_)) => {
+            (Access::Write(_), Answer::Done | Answer::Value(_)) => {
                 self.registers[flight.key].acknowledge();
                 self.findings.acknowledged += 1;
             }
-            (Kind::Write(number), Answer::Refused(_)) => {
+            (Access::Write(number), Answer::Refused(_)) => {
                 self.findings.refused += 1;
                 if self.registers[flight.key].refuse() {
                     self.findings.corrupt += 1;
@@ -102,18 +102,18 @@ impl Judge {
                     ));
                 }
             }
-            (Kind::Write(_), _) => {
+            (Access::Write(_), _) => {
                 self.registers[flight.key].lose();
                 self.findings.unknown += 1;
             }
-            (Kind::Read(known), Answer::Value(value)) => {
+            (Access::Read(known), Answer::Value(value)) => {
                 let number = Stamp::number_of(self.nonce, self.first + flight.key as u64, value);
                 self.found(flight.key, client, address, known, number);
             }
-            (Kind::Read(known), Answer::Absent) => {
+            (Access::Read(known), Answer::Absent) => {
                 self.found(flight.key, client, address, known, Some(0));
             }
-            (Kind::Read(_), _) => {}
+            (Access::Read(_), _) => {}
         }
         self.note_error(flight, address, answer);
     }
@@ -125,12 +125,12 @@ impl Judge {
         };
         match (flight.kind, answer) {
             // What it says is that it cannot tell: no error of its own for a write.
-            (Kind::Write(_), Answer::Unknown(text)) => self.findings.note(shown(text)),
+            (Access::Write(_), Answer::Unknown(text)) => self.findings.note(shown(text)),
             (_, Answer::Refused(text) | Answer::Unknown(text) | Answer::Moved(text)) => {
                 self.findings.errors += 1;
                 self.findings.note(shown(text));
             }
-            (Kind::Write(_), Answer::Absent) | (Kind::Read(_), Answer::Done) => {
+            (Access::Write(_), Answer::Absent) | (Access::Read(_), Answer::Done) => {
                 self.findings.errors += 1;
                 self.findings.note(shown(b"an answer to another request"));
             }
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!((errors, refused, unknown), (1, 1, 2));
         for (number, corrupt) in [(3, 0), (5, 0), (6, 0), (4, 1)] {
             let value = value(&judge, number);
-            let known = Kind::Read(Known { floor: 3, seen: 0 });
+            let known = Access::Read(Known { floor: 3, seen: 0 });
             let flight = Flight { key: 0, kind: known, sent: 0 };
             judge.note(&flight, 0, AT, Answer::Value(&value));
             assert_eq!(judge.findings.corrupt, corrupt, "{:?}", judge.findings.faults);

@@ -9,7 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::findings::Findings;
-use super::judge::{Flight, Judge, Kind};
+use super::judge::{Access, Flight, Judge};
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::events::{LinkOwner, wait};
 use crate::link::{Broken, Link};
@@ -251,8 +251,8 @@ impl<P: Protocol> Worker<P> {
     fn send(&mut self, link: usize, flight: Flight) {
         let key = self.judge.text(flight.key);
         let ask = match flight.kind {
-            Kind::Read(_) => Ask::Get,
-            Kind::Write(number) => {
+            Access::Read(_) => Ask::Get,
+            Access::Write(number) => {
                 self.judge.stamp(flight.key, number).write(self.plan.value_bytes, &mut self.value);
                 Ask::Set { value: &self.value, ttl: 0 }
             }

@@ -14,14 +14,14 @@ use crate::limits::{FRAME_BYTES_AIM, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
 /// Requests of one turn, gathered until they are written as a frame.
 #[derive(Debug, Default)]
 pub struct RequestBatch {
-    arena: Arena,
+    texts: Texts,
     heads: Vec<RequestHead>,
 }
 
 /// Replies of one turn, gathered until they are written as a frame.
 #[derive(Debug, Default)]
 pub struct ReplyBatch {
-    arena: Arena,
+    texts: Texts,
     heads: Vec<ReplyHead>,
 }
 
@@ -40,18 +40,18 @@ impl RequestBatch {
     /// everything gathered, and so does what is gathered when a frame is full.
     pub fn push(&mut self, request: &Request<'_>, stream: &mut Vec<u8>) {
         let bytes = request_bytes(request);
-        if self.arena.is_full(bytes, self.heads.len()) {
+        if self.texts.is_full(bytes, self.heads.len()) {
             self.write(stream);
         }
         let op = match request.op {
             Op::Set(Set { value: Value::Here(value), condition, expiry, meta })
                 if value.len() <= INLINE_BYTES_MAX =>
             {
-                let (value, meta) = (self.arena.keep(value), self.arena.keep(meta));
+                let (value, meta) = (self.texts.keep(value), self.texts.keep(meta));
                 OpHead::Set { value, condition, expiry, meta }
             }
             Op::Append(value) if value.len() <= INLINE_BYTES_MAX => {
-                OpHead::Append(self.arena.keep(value))
+                OpHead::Append(self.texts.keep(value))
             }
             Op::Get(kind) => OpHead::Get(kind),
             Op::Delete(condition) => OpHead::Delete(condition),
@@ -63,7 +63,7 @@ impl RequestBatch {
                 return write_request(request, stream);
             }
         };
-        let key = self.arena.keep(request.key);
+        let key = self.texts.keep(request.key);
         self.heads.push(RequestHead { id: request.id, key, op });
     }
 
@@ -73,15 +73,15 @@ impl RequestBatch {
         if self.heads.is_empty() {
             return;
         }
-        let mut message = message(self.arena.bytes.len() + HEAD_BYTES * self.heads.len());
+        let mut message = message(self.texts.bytes.len() + HEAD_BYTES * self.heads.len());
         let frame = message.init_root::<wire::frame::Builder<'_>>();
         let mut list = frame.init_requests(self.heads.len() as u32);
         for (i, head) in self.heads.iter().enumerate() {
-            put_request(list.reborrow().get(i as u32), &head.view(&self.arena), 0);
+            put_request(list.reborrow().get(i as u32), &head.view(&self.texts), 0);
         }
         framing::append(&message, stream);
         self.heads.clear();
-        self.arena.clear();
+        self.texts.clear();
     }
 }
 
@@ -100,16 +100,16 @@ impl ReplyBatch {
     /// gathered, and so does what is gathered when a frame is full.
     pub fn push(&mut self, reply: &Reply<'_>, stream: &mut Vec<u8>) {
         let bytes = reply_bytes(reply);
-        if self.arena.is_full(bytes, self.heads.len()) {
+        if self.texts.is_full(bytes, self.heads.len()) {
             self.write(stream);
         }
         let answer = match &reply.answer {
             Answer::Entry(entry) if entry.value.is_none_or(is_inline) => {
                 let value = entry.value.map(|value| match value {
-                    Value::Here(value) => self.arena.keep(value),
+                    Value::Here(value) => self.texts.keep(value),
                     Value::Behind(_) => 0..0,
                 });
-                let meta = self.arena.keep(entry.meta);
+                let meta = self.texts.keep(entry.meta);
                 let entry = Entry { meta: &[], value: None, ..*entry };
                 AnswerHead::Entry { entry, meta, value }
             }
@@ -135,25 +135,25 @@ impl ReplyBatch {
         if self.heads.is_empty() {
             return;
         }
-        let mut message = message(self.arena.bytes.len() + HEAD_BYTES * self.heads.len());
+        let mut message = message(self.texts.bytes.len() + HEAD_BYTES * self.heads.len());
         let frame = message.init_root::<wire::frame::Builder<'_>>();
         let mut list = frame.init_replies(self.heads.len() as u32);
         for (i, head) in self.heads.iter().enumerate() {
-            put_reply(list.reborrow().get(i as u32), &head.view(&self.arena), 0);
+            put_reply(list.reborrow().get(i as u32), &head.view(&self.texts), 0);
         }
         framing::append(&message, stream);
         self.heads.clear();
-        self.arena.clear();
+        self.texts.clear();
     }
 }
 
 /// Texts of what is gathered, one behind the other.
 #[derive(Debug, Default)]
-struct Arena {
+struct Texts {
     bytes: Vec<u8>,
 }
 
-impl Arena {
+impl Texts {
     fn keep(&mut self, text: &[u8]) -> Range<usize> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(text);
@@ -193,24 +193,24 @@ enum OpHead {
 }
 
 impl RequestHead {
-    fn view<'a>(&self, arena: &'a Arena) -> Request<'a> {
+    fn view<'a>(&self, texts: &'a Texts) -> Request<'a> {
         let op = match &self.op {
             OpHead::Get(kind) => Op::Get(*kind),
             OpHead::Set { value, condition, expiry, meta } => Op::Set(Set {
-                value: Value::Here(arena.text(value)),
+                value: Value::Here(texts.text(value)),
                 condition: *condition,
                 expiry: *expiry,
-                meta: arena.text(meta),
+                meta: texts.text(meta),
             }),
             OpHead::Delete(condition) => Op::Delete(*condition),
             OpHead::Increment(by) => Op::Increment(*by),
-            OpHead::Append(value) => Op::Append(arena.text(value)),
+            OpHead::Append(value) => Op::Append(texts.text(value)),
             OpHead::Expire { expiry, condition } => {
                 Op::Expire { expiry: *expiry, condition: *condition }
             }
             OpHead::Topology => Op::Topology,
         };
-        Request { id: self.id, key: arena.text(&self.key), op }
+        Request { id: self.id, key: texts.text(&self.key), op }
     }
 }
 
@@ -235,11 +235,11 @@ enum AnswerHead {
 }
 
 impl ReplyHead {
-    fn view<'a>(&self, arena: &'a Arena) -> Reply<'a> {
+    fn view<'a>(&self, texts: &'a Texts) -> Reply<'a> {
         let answer = match &self.answer {
             AnswerHead::Entry { entry, meta, value } => Answer::Entry(Entry {
-                meta: arena.text(meta),
-                value: value.as_ref().map(|value| Value::Here(arena.text(value))),
+                meta: texts.text(meta),
+                value: value.as_ref().map(|value| Value::Here(texts.text(value))),
                 ..*entry
             }),
             AnswerHead::Absent => Answer::Absent,

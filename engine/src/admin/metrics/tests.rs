@@ -8,7 +8,7 @@ use piccolo_schema::kv::{self, GetKind, Hello, Op, PREFACE, PROTOCOL, Request};
 use piccolo_schema::time::{Moment, Now};
 
 use super::*;
-use crate::admin::status::{Counts, MemberState, MemberStatus, Status};
+use crate::admin::status::{MemberState, MemberStatus, ReactorCounts, Status};
 use crate::shard::{Control, Door, Shard, ShardConfig};
 
 /// A shard that leads every slot, and the counts that it publishes.
@@ -76,7 +76,7 @@ fn status() -> Status {
         ready: true,
         members: vec![member("a", MemberState::Alive), member("b", MemberState::Dead)],
         ring_digest: "00000000000100ff".into(),
-        counts: Counts {
+        counts: ReactorCounts {
             gossip,
             supporters: 4,
             clients_refused_full: 2,

@@ -36,11 +36,11 @@ pub struct Picture {
 struct Painted {
     /// Index of the node that should lead; none if nobody should.
     desired: Option<usize>,
-    seat: Seat,
+    seat: Leadership,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-enum Seat {
+enum Leadership {
     /// Nobody leads.
     #[default]
     Empty,
@@ -55,9 +55,9 @@ enum Seat {
 impl Painted {
     fn letter(self) -> char {
         match (self.desired, self.seat) {
-            (Some(index), Seat::Right) => letter(index),
-            (Some(index), Seat::Other) => letter(index).to_ascii_lowercase(),
-            (_, Seat::Silent) => '!',
+            (Some(index), Leadership::Right) => letter(index),
+            (Some(index), Leadership::Other) => letter(index).to_ascii_lowercase(),
+            (_, Leadership::Silent) => '!',
             _ => '.',
         }
     }
@@ -90,9 +90,9 @@ impl Picture {
             {
                 let right = leader.is_some() && slot.desired == leader;
                 slot.seat = match (silent, right) {
-                    (true, _) => Seat::Silent,
-                    (false, true) => Seat::Right,
-                    (false, false) => Seat::Other,
+                    (true, _) => Leadership::Silent,
+                    (false, true) => Leadership::Right,
+                    (false, false) => Leadership::Other,
                 };
             }
         }

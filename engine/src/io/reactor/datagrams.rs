@@ -11,7 +11,7 @@ use piccolo_schema::time::{Moment, Now};
 
 use super::super::clock;
 use super::super::error::ServeError;
-use super::super::strangers::Stand;
+use super::super::strangers::OwnState;
 use super::Reactor;
 use crate::config::{Config, Start};
 
@@ -42,7 +42,7 @@ impl Reactor {
     fn tell_of_reject(&mut self, now: Moment, from: SocketAddr, reject: &Reject) {
         log::debug!("a datagram of {from} is dropped: {reject}");
         let inside = self.node.cluster().is_some();
-        let stand = Stand { keyed: self.key_file.is_some(), inside };
+        let stand = OwnState { keyed: self.key_file.is_some(), inside };
         if let Some(text) = self.strangers.tell(now, from, reject, stand) {
             log::warn!("{text}");
         }

@@ -6,7 +6,7 @@ use super::{Parts, SlotTable};
 use crate::store::KeyHasher;
 
 /// A sweep that has not come round yet.
-pub(super) struct Sweep {
+pub(super) struct Round {
     /// Entries of hashes below have been looked at.
     at: u64,
     /// None of those in the part of `at` ends before.
@@ -40,7 +40,7 @@ impl SlotTable {
         entries_max: usize,
         mut take: impl FnMut(u64, &[u8]),
     ) -> usize {
-        let begin = Sweep { at: 0, first_expiry: u64::MAX };
+        let begin = Round { at: 0, first_expiry: u64::MAX };
         let mut sweep = self.sweep.take().map_or(begin, |sweep| *sweep);
         let entries_max = entries_max.max(1);
         let mut left = entries_max;
@@ -81,7 +81,7 @@ impl SlotTable {
         &self,
         hasher: &KeyHasher,
         now: UnixMillis,
-        sweep: &mut Sweep,
+        sweep: &mut Round,
         left: &mut usize,
         take: &mut impl FnMut(u64, &[u8]),
     ) -> Option<u64> {
