@@ -5,6 +5,7 @@
 
 mod action;
 mod advice;
+mod departure;
 mod lives;
 mod majority;
 mod progress;
@@ -12,6 +13,7 @@ mod readiness;
 mod reports;
 mod review;
 mod seats;
+mod warnings;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -24,8 +26,6 @@ use piccolo_gossip::{
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::plural::counted;
-use crate::seldom::Seldom;
 use crate::shard::{Control, Members, Wish};
 use crate::support::{Bonds, Heartbeat, Heartbeats};
 
@@ -33,6 +33,7 @@ use lives::Lives;
 use majority::Majority;
 use reports::Reports;
 use seats::Seats;
+use warnings::Warnings;
 
 pub use action::{NodeAction, Stop};
 pub use progress::{Moved, Progress, ToMove};
@@ -45,19 +46,6 @@ const QUIET_MAX: Duration = Duration::from_secs(10);
 
 /// Time between two looks at what only time changes.
 const TICK: Duration = Duration::from_millis(100);
-
-/// How long a node that leads nothing any more still says where its slots went. Clients of a
-/// Redis Cluster hear of a move only by asking in the wrong place: most learn the whole map from
-/// the first MOVED, so this is time for the slowest to ask once.
-const FAREWELL: Duration = Duration::from_secs(2);
-
-/// The same if no client needs to hear: time for whoever asked it to leave to see that it holds
-/// nothing any more.
-const GLANCE: Duration = Duration::from_millis(500);
-
-/// Time without a cluster after which the operator is told, and between two such lines.
-const NO_CLUSTER_TOLD_AFTER: Duration = Duration::from_secs(10);
-const NO_CLUSTER_TOLD_EVERY: Duration = Duration::from_mins(1);
 
 /// What the node does about members beyond gossip.
 #[derive(Clone, Copy, Debug)]
@@ -95,14 +83,7 @@ pub struct Node {
     /// against a later majority, or a cluster whose nodes are replaced one by one would lose it.
     written_off: BTreeSet<NodeId>,
     majority: Majority,
-    /// Whether the operator was told that a majority is lacking.
-    told_of_minority: bool,
-    /// When the operator is to be told next that no cluster is found.
-    told_at: Moment,
-    /// Who said that a cluster has no room for this node, and how many members it takes.
-    full: Option<(SocketAddr, u32)>,
-    told_of_dispute: Seldom,
-    told_unheard: Seldom,
+    warnings: Warnings,
     /// When this node came into its cluster.
     entered: Option<Moment>,
     /// It has been ready since it started.
@@ -137,11 +118,7 @@ impl Node {
             heartbeats,
             written_off: BTreeSet::new(),
             majority: Majority::default(),
-            told_of_minority: false,
-            told_at: now + NO_CLUSTER_TOLD_AFTER,
-            full: None,
-            told_of_dispute: Seldom::default(),
-            told_unheard: Seldom::default(),
+            warnings: Warnings::new(now),
             entered: None,
             was_ready: false,
             unserved_since: None,
@@ -272,40 +249,6 @@ impl Node {
         now.since(since) >= self.config.down_grace
     }
 
-    /// Begins to give away what this node does, to stop when that is done. `returns`: it will be
-    /// started anew soon, so that nobody takes its place on the ring before the grace is over, and
-    /// no copies are made elsewhere, but of what only this node has.
-    pub fn leave(&mut self, now: Moment, returns: bool) {
-        self.gossip.leave(now, returns);
-        if !std::mem::replace(&mut self.leaving, true) {
-            self.stale = true;
-            self.pump(now);
-            // Who is not in a cluster, or alone in it, has nowhere to move anything.
-            if !self.gossip.cluster().is_some() || self.nobody_is_left() {
-                self.depart_alone(now);
-            }
-        }
-    }
-
-    /// Gives up moving slots away: the time for it is over. Says good-bye all the same, so that
-    /// the others need not find out that this node is gone.
-    pub fn abandon(&mut self, now: Moment) {
-        if self.nobody_is_left() {
-            return self.depart_alone(now);
-        }
-        let slots = self.observed.sole as usize;
-        let left = counted(slots, "slot has", "slots have");
-        let told = format!("{left} not moved away: lost with this node, with their keys");
-        self.depart_with(now, (slots > 0).then_some(told));
-    }
-
-    /// Whether nobody can take slots, now or soon.
-    fn nobody_is_left(&self) -> bool {
-        let me = self.gossip.me().id;
-        let comes = |m: &Member| m.id != me && m.state.is_live() && m.said == State::Joining;
-        self.seats.are_empty() && !self.gossip.members().any(comes)
-    }
-
     /// Runs what is due.
     pub fn advance(&mut self, now: Moment) {
         self.look_at_oneself(now);
@@ -321,29 +264,10 @@ impl Node {
             self.stale = true;
         }
         self.pump(now);
-        if now >= self.told_at && !self.gossip.cluster().is_some() && !self.stopped {
-            self.told_at = now + NO_CLUSTER_TOLD_EVERY;
-            self.actions.push_back(NodeAction::Warn(self.full.take().map_or_else(
-                || advice::no_cluster(&self.gossip),
-                |(by, max)| advice::full(by, max),
-            )));
+        if !self.stopped {
+            self.actions.extend(self.warnings.no_cluster(now, &self.gossip).map(NodeAction::Warn));
         }
-        if self.leaving && self.farewell_over(now) {
-            self.depart(now);
-        } else if self.leaving && self.nobody_is_left() {
-            self.depart_alone(now);
-        }
-    }
-
-    /// Whether everything is moved out, and clients had time to hear where to.
-    fn farewell_over(&mut self, now: Moment) -> bool {
-        if !self.wish.settled || self.observed.replicas > 0 {
-            self.empty_since = None;
-            return false;
-        }
-        let since = *self.empty_since.get_or_insert(now);
-        let long_enough = if self.observed.visitors == 0 { GLANCE } else { FAREWELL };
-        now.since(since) >= long_enough
+        self.depart_if_done(now);
     }
 
     /// When [`Self::advance`] next has work.
@@ -354,29 +278,6 @@ impl Node {
     /// The oldest thing to do that is not taken yet.
     pub fn next_action(&mut self) -> Option<NodeAction> {
         self.actions.pop_front()
-    }
-
-    /// Departs since nobody is there to take what is left.
-    fn depart_alone(&mut self, now: Moment) {
-        let Observed { replicas: held, sole, .. } = self.observed;
-        let told = advice::last_of_all(sole as usize, held as usize);
-        self.depart_with(now, told);
-    }
-
-    /// Departs with what it holds, and says so if that is something.
-    fn depart_with(&mut self, now: Moment, told: Option<String>) {
-        if !self.stopped {
-            self.actions.extend(told.map(NodeAction::Warn));
-        }
-        self.depart(now);
-    }
-
-    fn depart(&mut self, now: Moment) {
-        if !std::mem::replace(&mut self.stopped, true) {
-            self.gossip.left(now);
-            self.pump(now);
-            self.actions.push_back(NodeAction::Stop(Stop::Left));
-        }
     }
 
     /// Takes what gossip wants done.
@@ -436,7 +337,7 @@ impl Node {
             Event::CreateRefused { by } => {
                 self.actions.push_back(NodeAction::Stop(Stop::CreateRefused { by }));
             }
-            Event::Full { by, members_max } => self.full = Some((by, members_max)),
+            Event::Full { by, members_max } => self.warnings.note_full(by, members_max),
             Event::Disputed { cluster, by } => {
                 let member = self.gossip.members().find(|member| member.peer == by);
                 let name = member.map(|member| member.name.clone());
@@ -450,7 +351,7 @@ impl Node {
     }
 
     fn tell_of_two_clusters(&mut self, now: Moment, what: impl FnOnce() -> String) {
-        if self.told_of_dispute.may(now) {
+        if self.warnings.two_clusters_are_due(now) {
             self.actions.push_back(NodeAction::Warn(what()));
         }
     }

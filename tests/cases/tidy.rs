@@ -27,9 +27,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("piccolo-ring", &["piccolo-schema"]),
     ("piccolo-gossip", &["piccolo-schema"]),
     ("piccolo-client", &["piccolo-schema"]),
-    ("piccolo-engine", &["piccolo-schema", "piccolo-ring", "piccolo-gossip"]),
-    ("piccolo-cerializer", &["piccolo-schema", "piccolo-client"]),
-    ("piccolo-loadgen", &["piccolo-schema", "piccolo-client"]),
+    ("piccolo-program", &[]),
+    ("piccolo-engine", &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-program"]),
+    ("piccolo-cerializer", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
+    ("piccolo-loadgen", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
     (
         "piccolo-tests",
         &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-client", "piccolo-engine"],
@@ -38,8 +39,12 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// The only files in which `unsafe` may stand, each for one idea.
-const UNSAFE_FILES: &[&str] =
-    &["engine/src/allocator.rs", "engine/src/store/prefetch.rs", "engine/src/store/raw.rs"];
+const UNSAFE_FILES: &[&str] = &[
+    "engine/src/allocator.rs",
+    "engine/src/store/buckets.rs",
+    "engine/src/store/prefetch.rs",
+    "engine/src/store/raw.rs",
+];
 
 /// Where code is pure: no clock, no socket, no thread. The rest of `engine` is its driver.
 const PURE: &[&str] = &[

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::health::{MovesHealth, NodeHealth};
-use super::status::{Counts, MemberState, MemberStatus, RangeStatus, ShardStatus, SlotRangeStatus};
+use super::status::{
+    MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ReactorCounts, ShardStatus,
+    SlotRangeStatus,
+};
 use super::*;
 use crate::cli::http::{self, Answer};
 use crate::shard::Shared;
@@ -69,7 +71,7 @@ fn status() -> Status {
         copies: 3,
         moves_paused: false,
         nodes: vec![health("anna", 30), health("ben", 0)],
-        counts: Counts::default(),
+        counts: ReactorCounts::default(),
     }
 }
 

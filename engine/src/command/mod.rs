@@ -15,9 +15,11 @@ mod expiry;
 mod failure;
 mod long_double;
 mod many;
+mod missing;
 mod object;
 mod options;
 mod rename;
+mod row;
 pub(crate) mod run;
 mod slot;
 mod strings;
@@ -26,6 +28,7 @@ mod table;
 mod tests;
 
 pub(crate) use failure::Failure;
+pub use missing::missing;
 pub use registry::{all, find, find_full, find_internal, is_told_by_name, resolve, with_key};
 pub use spec::{Command, Handler, Merge, Place, Refuse, SessionCommand, Sweep};
 

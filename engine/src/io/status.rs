@@ -8,9 +8,9 @@ use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use crate::admin::Status;
-use crate::admin::health::{MovesHealth, NodeHealth};
 use crate::admin::status::{
-    Counts, MemberState, MemberStatus, RangeStatus, ShardStatus, SlotRangeStatus,
+    MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ReactorCounts, ShardStatus,
+    SlotRangeStatus,
 };
 use crate::node::{Moved, Node, Progress, ToMove};
 use crate::shard::{Gauge, Shared};
@@ -127,7 +127,7 @@ pub(super) fn status(
     routes: &RouteTable,
     shared: &[Shared],
     uptime_seconds: u64,
-    counts: &Counts,
+    counts: &ReactorCounts,
 ) -> Status {
     // INFO tells it, too.
     Shared::tell_rejected(shared, counts.clients_refused_full + counts.clients_refused_leaving);

@@ -7,9 +7,10 @@
 //! will do, not only powers of two. Only a split reads entries, for one more bit of each.
 
 use super::Entry;
+use super::buckets::Buckets;
 use super::content::Content;
-use super::raw::{Buckets, Handle};
-use super::table::USES_MAX;
+use super::raw::Handle;
+use super::use_count::USES_MAX;
 use crate::long::Long;
 
 /// Bits of a tag.
@@ -148,12 +149,12 @@ impl Part {
 
     /// Puts a new entry into the bucket found for it.
     #[inline]
-    pub(super) fn put<F: FnOnce(&mut [u8])>(
+    pub(super) fn put(
         &mut self,
         vacant: Vacant,
         hash: u64,
         key: &[u8],
-        content: Content<'_, F>,
+        content: Content<'_>,
     ) -> usize {
         // A new entry has no uses yet.
         let rest = (hash >> 32) as u16 & !u16::from(USES_MAX);

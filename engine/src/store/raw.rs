@@ -1,11 +1,10 @@
-//! Entries and buckets as they lie in memory: all that is unsafe in the store.
+//! Entries as they lie in memory.
 //!
 //! A bucket is a pointer to an entry with a tag, 16 bits of hash, in its upper bits.
 #![expect(unsafe_code, reason = "entries of any length, and 8 bytes per bucket")]
 
-use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
-use std::ops::{Deref, DerefMut};
-use std::ptr::{self, NonNull};
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::ptr::NonNull;
 use std::slice;
 
 use piccolo_schema::ids::Version;
@@ -43,12 +42,7 @@ unsafe impl Sync for Handle {}
 impl Handle {
     /// Allocates an entry. `rest` is kept for [`Self::rest`].
     #[inline]
-    pub(super) fn new<F: FnOnce(&mut [u8])>(
-        tag: u16,
-        rest: u16,
-        key: &[u8],
-        content: Content<'_, F>,
-    ) -> Self {
+    pub(super) fn new(tag: u16, rest: u16, key: &[u8], content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
         let meta = if let Meta::Set(bytes) = meta { bytes } else { &[] };
         assert!(meta.len() <= META_BYTES_MAX, "longer than any metadata");
@@ -77,7 +71,6 @@ impl Handle {
                 Value::Copy(bytes) => {
                     at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
                 }
-                Value::Fill(bytes, _) => at.add(shape.value_at()).write_bytes(0, *bytes),
                 Value::Share(bytes) => {
                     at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
                 }
@@ -96,15 +89,11 @@ impl Handle {
                 at.add(1).copy_from_nonoverlapping(meta.as_ptr(), meta.len());
             }
         }
-        let mut handle = Self(start.map_addr(|address| address | tag_bits(tag)));
-        if let Value::Fill(_, fill) = value {
-            fill(handle.value_mut());
-        }
-        handle
+        Self(start.map_addr(|address| address | tag_bits(tag)))
     }
 
     /// Allocates an entry for the same key in its place.
-    pub(super) fn replacement<F: FnOnce(&mut [u8])>(&self, content: Content<'_, F>) -> Self {
+    pub(super) fn replacement(&self, content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
         let meta = match meta {
             Meta::Keep => Meta::Set(self.meta()),
@@ -203,7 +192,7 @@ impl Handle {
 
     /// Whether [`Self::restamp`] and [`Self::rewrite`] can write this.
     #[inline]
-    pub(super) fn fits<F: FnOnce(&mut [u8])>(&self, content: &Content<'_, F>) -> bool {
+    pub(super) fn fits(&self, content: &Content<'_>) -> bool {
         let shape = self.shape();
         shape.value_bytes == content.value.len()
             && shape.expires == content.expires.is_some()
@@ -235,7 +224,7 @@ impl Handle {
 
     /// Writes value and metadata of the same lengths in place.
     #[inline]
-    pub(super) fn rewrite<F: FnOnce(&mut [u8])>(&mut self, meta: Meta<'_>, value: Value<'_, F>) {
+    pub(super) fn rewrite(&mut self, meta: Meta<'_>, value: Value<'_>) {
         if let Meta::Set(meta @ [_, ..]) = meta {
             self.meta_mut().copy_from_slice(meta);
         }
@@ -246,10 +235,6 @@ impl Handle {
         match value {
             Value::Copy(bytes) => to.copy_from_slice(bytes),
             Value::Share(bytes) => to.copy_from_slice(&bytes),
-            Value::Fill(_, fill) => {
-                to.fill(0);
-                fill(to);
-            }
         }
     }
 
@@ -374,92 +359,6 @@ impl Drop for Handle {
     }
 }
 
-/// An array of buckets, owned. Twelve bytes, so that its owner has four for other uses.
-///
-/// `first` is the start of a live allocation of `count` initialized buckets, or dangling if that
-/// is zero.
-#[repr(C, packed(4))]
-pub(super) struct Buckets {
-    first: NonNull<Option<Handle>>,
-    count: u32,
-}
-
-// SAFETY: owns its allocation and the entries in it, which are `Send`.
-unsafe impl Send for Buckets {}
-// SAFETY: as above: they are `Sync`.
-unsafe impl Sync for Buckets {}
-
-impl Buckets {
-    /// No bucket; allocates nothing.
-    pub(super) const NONE: Self = Self { first: NonNull::dangling(), count: 0 };
-
-    /// So many empty buckets.
-    pub(super) fn new(count: u32) -> Self {
-        if count == 0 {
-            return Self::NONE;
-        }
-        let layout = Self::layout(count);
-        // SAFETY: the size is not zero. Zeros are `None`, since `Handle` is a transparent
-        // `NonNull`, so the array is initialized.
-        let first = unsafe { alloc_zeroed(layout) };
-        let Some(first) = NonNull::new(first.cast()) else { handle_alloc_error(layout) };
-        Self { first, count }
-    }
-
-    /// Bytes of so many.
-    pub(super) const fn bytes(count: usize) -> usize {
-        count * size_of::<Option<Handle>>()
-    }
-
-    /// Asks the processor for one of them.
-    #[inline]
-    pub(super) fn prefetch(&self, index: usize) {
-        let first = self.first;
-        prefetch_line(first.as_ptr().wrapping_add(index).cast());
-    }
-
-    fn layout(count: u32) -> Layout {
-        let align = align_of::<Option<Handle>>();
-        // SAFETY: the alignment is that of a type, and 8 * 2^32 is below `isize::MAX`.
-        unsafe { Layout::from_size_align_unchecked(Self::bytes(count as usize), align) }
-    }
-}
-
-impl Deref for Buckets {
-    type Target = [Option<Handle>];
-
-    #[inline]
-    fn deref(&self) -> &Self::Target {
-        let first = self.first;
-        // SAFETY: `first` and `count` describe the array that `self` owns.
-        unsafe { slice::from_raw_parts(first.as_ptr(), self.count as usize) }
-    }
-}
-
-impl DerefMut for Buckets {
-    #[inline]
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        let first = self.first;
-        // SAFETY: as above, and `self` is borrowed mutably.
-        unsafe { slice::from_raw_parts_mut(first.as_ptr(), self.count as usize) }
-    }
-}
-
-impl Drop for Buckets {
-    fn drop(&mut self) {
-        let (first, count) = (self.first, self.count);
-        if count == 0 {
-            return;
-        }
-        // SAFETY: the array is owned, its buckets are dropped once, and it was allocated by `new`
-        // with this layout.
-        unsafe {
-            ptr::drop_in_place(&raw mut **self);
-            dealloc(first.as_ptr().cast(), Self::layout(count));
-        }
-    }
-}
-
 fn layout_of(entry_bytes: usize) -> Layout {
     // SAFETY: 1 is a power of two, and `Shape::new` bounds the size far below `isize::MAX`: to a
     // header, a key below 2^17, a value below 2^28 and 256 bytes.
@@ -477,13 +376,7 @@ mod tests {
 
     use super::*;
 
-    type Fill = fn(&mut [u8]);
-
-    fn content<'a>(
-        value: &'a [u8],
-        meta: &'a [u8],
-        expires: Option<UnixMillis>,
-    ) -> Content<'a, Fill> {
+    fn content<'a>(value: &'a [u8], meta: &'a [u8], expires: Option<UnixMillis>) -> Content<'a> {
         let (version, meta) = (Version::unpacked(7 << 40 | 9), Meta::Set(meta));
         Content { expires, version, meta, value: Value::Copy(value) }
     }
@@ -541,13 +434,13 @@ mod tests {
         assert!(!fits(b"new", b"html", Some(UnixMillis(3))));
         assert!(!fits(b"new", b"", None) && !fits(b"new", b"plain", None));
         handle.restamp(None, Version::ZERO.next());
-        handle.rewrite(Meta::Set(b"html"), Value::<Fill>::Copy(b"new"));
+        handle.rewrite(Meta::Set(b"html"), Value::Copy(b"new"));
         handle.set_tag(0xffff);
         assert_eq!((handle.start(), handle.tag(), handle.rest()), (place, 0xffff, 2));
         let version = Version::ZERO.next();
         let entry = Entry { key: b"key", value: b"new", meta: b"html", expires: None, version };
         assert_eq!(handle.entry(), entry);
-        handle.rewrite(Meta::Keep, Value::<Fill>::Copy(b"one"));
+        handle.rewrite(Meta::Keep, Value::Copy(b"one"));
         assert_eq!(handle.entry(), Entry { value: b"one", ..entry });
     }
 
@@ -561,15 +454,5 @@ mod tests {
             let cleared = kept.replacement(content(b"new", b"", None));
             assert_eq!((cleared.entry().meta, cleared.bytes()), (&b""[..], 12 + 6));
         }
-    }
-
-    #[test]
-    fn a_fill_that_panics_leaks_nothing_and_leaves_zeros() {
-        let made = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let value = Value::Fill(9, |_: &mut [u8]| panic!("on purpose"));
-            let (expires, version, meta) = (None, Version::ZERO, Meta::Set(b"m"));
-            drop(Handle::new(1, 2, b"key", Content { expires, version, meta, value }));
-        }));
-        assert!(made.is_err());
     }
 }
