@@ -4,13 +4,16 @@
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
-use std::collections::BTreeSet;
+#[path = "tidy/sources.rs"]
+mod sources;
+
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use serde_json::Value;
+use sources::{
+    Tracked, anchor_of, cargo_metadata, code_lines, first_word, functions, has_anchor, has_word,
+    links, product, report, root, root_page, rust, tracked, without_tests,
+};
 
 /// Columns of a line of code or prose at most, the same as in `rustfmt.toml`.
 const LINE_COLUMNS_MAX: usize = 100;
@@ -37,6 +40,25 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("piccolo-loom", &[]),
 ];
+
+/// Lines of a file in `engine/src` at most, where most is still to come.
+const ENGINE_FILE_LINES_MAX: usize = 400;
+
+/// What lies in `engine/src/shard`, from the top: each may name only what stands in a lower row.
+const SHARD_FLOORS: &[&[&str]] = &[
+    &["mod", "turn"],
+    &["inbound", "probe"],
+    &["console"],
+    &["clients", "maintenance"],
+    &["slots"],
+    &["around"],
+    &["peers"],
+    &["mesh"],
+    &["context"],
+    &["stream", "task"],
+];
+/// Fields of `Shard` at most: what it knows belongs to one of its parts.
+const SHARD_FIELDS_MAX: usize = 12;
 
 /// The only files in which `unsafe` may stand, each for one idea.
 const UNSAFE_FILES: &[&str] = &[
@@ -122,6 +144,47 @@ fn pure_crates_depend_on_nothing_that_does_io() {
         }
     }
     assert_eq!(seen, pure.len(), "a pure crate changed its name");
+}
+
+#[test]
+fn the_arrows_inside_a_shard_run_down() {
+    let floor = |name: &str| SHARD_FLOORS.iter().position(|floor| floor.contains(&name));
+    let mut files = product();
+    files.retain(|file| file.path.starts_with("engine/src/shard/") && !file.is_test());
+    assert!(files.len() > 50, "the shard lies elsewhere");
+    report(&files, |path, text| {
+        let inside = path.trim_start_matches("engine/src/shard/");
+        let own = first_word(inside);
+        if floor(own).is_none() {
+            return vec![(1, format!("{own}: say in SHARD_FLOORS where it stands"))];
+        }
+        let climb = "super::".repeat(inside.trim_end_matches("/mod.rs").split('/').count());
+        let is_above = |name: &&str| *name != own && floor(name) <= floor(own);
+        code_lines(without_tests(text))
+            .filter(|_| floor(own) > Some(0))
+            .filter_map(|(at, line)| {
+                let paths = line.split("shard::").skip(1).chain(line.split(&climb).skip(1));
+                let name = paths.map(first_word).find(is_above)?;
+                Some((at, format!("{own} names shard::{name}, which is not below it")))
+            })
+            .collect()
+    });
+}
+
+#[test]
+fn a_shard_has_few_fields_and_its_methods_two_homes() {
+    let homes = ["engine/src/shard/mod.rs", "engine/src/shard/turn.rs"];
+    report(&product(), |path, text| {
+        code_lines(text)
+            .filter(|(_, line)| line.trim_start().starts_with("impl") && !homes.contains(&path))
+            .filter(|(_, line)| line.ends_with(" Shard {") || line.ends_with("::Shard {"))
+            .map(|(at, _)| (at, "methods of Shard: give them to one of its parts".to_owned()))
+            .collect()
+    });
+    let text = fs::read_to_string(root().join(homes[0])).unwrap();
+    let (_, body) = text.split_once("pub struct Shard {").unwrap();
+    let fields = code_lines(body).take_while(|(_, line)| *line != "}").count();
+    assert!((1..=SHARD_FIELDS_MAX).contains(&fields), "{fields} fields");
 }
 
 #[test]
@@ -236,10 +299,12 @@ fn mio_is_known_to_io_alone() {
 #[test]
 fn files_stay_small() {
     let code: Vec<Tracked> = rust().into_iter().filter(|file| !file.is_test()).collect();
-    report(&code, |_, text| {
+    report(&code, |path, text| {
+        let most =
+            if path.starts_with("engine/src/") { ENGINE_FILE_LINES_MAX } else { FILE_LINES_MAX };
         let lines = without_tests(text).lines().count();
-        let long = lines > FILE_LINES_MAX;
-        long.then(|| (lines, format!("{lines} lines without tests, at most {FILE_LINES_MAX}")))
+        let long = lines > most;
+        long.then(|| (lines, format!("{lines} lines without tests, at most {most}")))
             .into_iter()
             .collect()
     });
@@ -309,180 +374,4 @@ fn too_long((at, line): (usize, &str)) -> Option<(usize, String)> {
     let columns = line.chars().count();
     let long = columns > LINE_COLUMNS_MAX;
     long.then(|| (at + 1, format!("{columns} columns, at most {LINE_COLUMNS_MAX}")))
-}
-
-/// A file under version control, by its path from the root.
-#[derive(Clone)]
-struct Tracked {
-    path: String,
-}
-
-impl Tracked {
-    fn is(&self, endings: &[&str]) -> bool {
-        let ending = Path::new(&self.path).extension().and_then(|ending| ending.to_str());
-        ending.is_some_and(|ending| endings.contains(&ending))
-    }
-
-    /// Whether the whole file is tests: a module `tests`, or a case of its own.
-    fn is_test(&self) -> bool {
-        self.path.ends_with("/tests.rs") || self.path.contains("/tests/")
-    }
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
-}
-
-/// Every tracked file that is text and still exists.
-fn tracked() -> Vec<Tracked> {
-    let list = Command::new("git").args(["ls-files"]).current_dir(root()).output().unwrap();
-    assert!(list.status.success(), "git ls-files: {}", String::from_utf8_lossy(&list.stderr));
-    let list = String::from_utf8(list.stdout).unwrap();
-    let binary = ["png", "svg", "lock", "bin", "gz"];
-    let files: Vec<Tracked> = list
-        .lines()
-        .map(|path| Tracked { path: path.to_owned() })
-        .filter(|file| !file.is(&binary) && root().join(&file.path).exists())
-        .collect();
-    assert!(!files.is_empty(), "git lists no file");
-    files
-}
-
-/// The Rust files that people wrote.
-fn rust() -> Vec<Tracked> {
-    tracked().into_iter().filter(|f| f.is(&["rs"]) && !f.path.contains("/generated/")).collect()
-}
-
-/// The Rust files of the product: its tests, benches and examples left out.
-fn product() -> Vec<Tracked> {
-    let aside = ["tests/cases/", "/benches/", "/examples/", "tests/fuzz/"];
-    rust().into_iter().filter(|file| !aside.iter().any(|part| file.path.contains(part))).collect()
-}
-
-/// Fails with one line for each finding of `check`, as `path:line: what`.
-fn report(files: &[Tracked], check: impl Fn(&str, &str) -> Vec<(usize, String)>) {
-    let root = root();
-    let mut wrong = String::new();
-    for file in files {
-        let text = fs::read_to_string(root.join(&file.path)).unwrap();
-        for (line, what) in check(&file.path, &text) {
-            writeln!(wrong, "{}:{line}: {what}", file.path).unwrap();
-        }
-    }
-    assert!(wrong.is_empty(), "\n{wrong}");
-}
-
-/// The part of `text` in front of its inline tests.
-fn without_tests(text: &str) -> &str {
-    match text.find("\n#[cfg(test)]\nmod ") {
-        Some(at) => &text[..=at],
-        None => text,
-    }
-}
-
-/// Lines with code in them, numbered from one, comments cut off.
-fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    text.lines().enumerate().filter_map(|(at, line)| {
-        let code = line.find("//").map_or(line, |comment| &line[..comment]);
-        (!code.trim().is_empty()).then_some((at + 1, code))
-    })
-}
-
-fn has_word(line: &str, word: &str) -> bool {
-    let part = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    line.match_indices(word).any(|(at, _)| {
-        let before = line[..at].chars().next_back().is_some_and(part);
-        let after = line[at + word.len()..].chars().next().is_some_and(part);
-        !before && !after
-    })
-}
-
-/// Line, name and length of every function in formatted Rust. Nested ones count by themselves.
-fn functions(text: &str) -> Vec<(usize, String, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (at, line) in lines.iter().enumerate() {
-        let Some(name) = function_name(line) else { continue };
-        let indent = line.len() - line.trim_start().len();
-        let end = format!("{}}}", " ".repeat(indent));
-        let closes = |line: &&str| line.trim_end() == end || line.trim_end() == format!("{end},");
-        let one_line = line.trim_end().ends_with('}') || line.trim_end().ends_with(';');
-        let length = if one_line { 1 } else { body_lines(&lines[at..], indent, closes) };
-        found.push((at + 1, name, length));
-    }
-    found
-}
-
-/// Lines up to the one that closes a function, or to the `;` of one without a body.
-fn body_lines(lines: &[&str], indent: usize, closes: impl Fn(&&str) -> bool) -> usize {
-    let open = lines.iter().position(|line| line.trim_end().ends_with('{'));
-    let bodiless = lines.iter().position(|line| {
-        line.trim_end().ends_with(';') && line.len() - line.trim_start().len() <= indent
-    });
-    match (open, bodiless) {
-        (Some(open), Some(end)) if end < open => end + 1,
-        (None, end) => end.map_or(1, |end| end + 1),
-        _ => lines.iter().position(closes).map_or(lines.len(), |end| end + 1),
-    }
-}
-
-fn function_name(line: &str) -> Option<String> {
-    let mut words = line.split_whitespace();
-    let mut word = words.next()?;
-    while word.starts_with("pub") || ["const", "async", "unsafe", "extern"].contains(&word) {
-        word = words.next()?;
-    }
-    if word != "fn" {
-        return None;
-    }
-    let name: String =
-        words.next()?.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
-    (!name.is_empty()).then_some(name)
-}
-
-/// Line and target of every inline link of a Markdown page, code blocks left out.
-fn links(text: &str) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
-    let mut fenced = false;
-    for (at, line) in text.lines().enumerate() {
-        fenced ^= line.trim_start().starts_with("```");
-        let parts = line.split("](").skip(1).filter(|_| !fenced);
-        found.extend(parts.filter_map(|part| Some((at + 1, part.split_once(')')?.0.to_owned()))));
-    }
-    found
-}
-
-fn root_page(folder: &Path, path: &str) -> PathBuf {
-    folder.join(Path::new(path).file_name().unwrap())
-}
-
-/// Whether the page has a heading whose anchor is `anchor`; any page has the empty one.
-fn has_anchor(page: &Path, anchor: &str) -> bool {
-    if anchor.is_empty() || page.extension().is_none_or(|ending| ending != "md") {
-        return true;
-    }
-    let text = fs::read_to_string(page).unwrap();
-    text.lines()
-        .any(|line| line.starts_with('#') && anchor_of(line.trim_matches(['#', ' '])) == anchor)
-}
-
-/// The anchor that a heading gets: lower case, punctuation dropped, spaces turned to hyphens.
-fn anchor_of(heading: &str) -> String {
-    let kept = heading.chars().filter(|c| c.is_ascii_alphanumeric() || [' ', '-', '_'].contains(c));
-    kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()
-}
-
-fn cargo_metadata() -> Value {
-    let out = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version", "1", "--no-deps", "--locked"])
-        .current_dir(root())
-        .output()
-        .unwrap();
-    assert!(out.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&out.stderr));
-    let metadata: Value = serde_json::from_slice(&out.stdout).unwrap();
-    let packages = metadata["packages"].as_array().unwrap();
-    let names: BTreeSet<&str> =
-        packages.iter().map(|package| package["name"].as_str().unwrap()).collect();
-    assert!(names.contains("piccolo-schema"), "the metadata names no crate of ours: {names:?}");
-    metadata
 }
