@@ -92,7 +92,8 @@ pub struct SetHow<'a> {
     pub meta: &'a [u8],
 }
 
-/// What a client is told.
+/// What a client is told: an [`Answer`] that outlives its frame. Refusals and writes of unknown
+/// fate are an [`Error`] instead, so that none is overlooked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// What is stored.
