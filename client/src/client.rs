@@ -15,7 +15,8 @@ use crate::ring::Ring;
 /// until they are known.
 const RING_CALLS: u64 = 10_000;
 
-/// The same once a node could not be reached: until then it is not tried again.
+/// Calls after which the ring is asked for anew once a node could not be reached: until then it is
+/// not tried again.
 const RING_CALLS_DOUBTFUL: u64 = 1000;
 
 /// How a client connects and for how long it tries.

@@ -35,8 +35,8 @@ unsafe extern "C" {
     /// Of mimalloc, whose crate does not name it.
     safe fn mi_collect(force: bool);
 
-    /// As above. Reads how many blocks of a page are used, which another thread may change at that
-    /// moment; no heap means any.
+    /// Of mimalloc, too. Reads how many blocks of a page are used, which another thread may change
+    /// at that moment; no heap means any.
     fn mi_unsafe_heap_page_is_under_utilized(
         heap: *const c_void,
         start: *const c_void,

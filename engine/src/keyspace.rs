@@ -48,7 +48,7 @@ pub struct Keyspace<'a> {
     expired: u32,
     /// Takes the lookups of what runs now.
     lookups: Option<&'a mut Lookups>,
-    /// The same, while what runs does not only read.
+    /// Where `lookups` is put aside while what runs does not only read.
     lookups_paused: Option<&'a mut Lookups>,
     value_bytes_max: usize,
     policy: Policy,
@@ -83,28 +83,28 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// The same with values of at most so many bytes, [`VALUE_BYTES_MAX`] unless said. What comes
-    /// in one argument is limited by the parser; this limits what grows in place.
+    /// Limits values to so many bytes, [`VALUE_BYTES_MAX`] unless said. What comes in one argument
+    /// is limited by the parser; this limits what grows in place.
     #[must_use]
     pub fn with_value_bytes_max(self, value_bytes_max: usize) -> Self {
         Self { value_bytes_max, ..self }
     }
 
-    /// The same with uses of entries counted, if this is evicted by them.
+    /// Has uses of entries counted, if `policy` evicts by them.
     #[must_use]
     #[inline]
     pub fn with_policy(self, policy: Policy) -> Self {
         Self { policy, ..self }
     }
 
-    /// The same with long values taken from where the command lies, not copied.
+    /// Has long values taken from where the command lies, not copied.
     #[must_use]
     #[inline]
     pub fn with_lender(self, lender: &'a Lender) -> Self {
         Self { lender: Some(lender), ..self }
     }
 
-    /// The same with lookups counted.
+    /// Has lookups counted.
     #[must_use]
     #[inline]
     pub fn with_lookups(self, lookups: Option<&'a mut Lookups>) -> Self {
@@ -186,7 +186,7 @@ impl<'a> Keyspace<'a> {
         self.look(key)
     }
 
-    /// The same for who asks about the entry and does not use it.
+    /// The entry that [`Self::get`] finds, for who asks about it and does not use it.
     #[inline]
     pub fn look(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
         self.expire(key);

@@ -21,8 +21,8 @@ impl Lender {
         self.0.truncate(opened);
     }
 
-    /// The same bytes as `piece`, not copied; `None` if they are few, lie somewhere else, or much
-    /// would be held with them that nobody counts: more than an eighth.
+    /// The bytes of `piece`, not copied; `None` if they are few, lie somewhere else, or much would
+    /// be held with them that nobody counts: more than an eighth.
     pub fn lend(&self, piece: &[u8]) -> Option<Bytes> {
         if piece.len() < HELD_BYTES_MIN {
             return None;

@@ -13,7 +13,7 @@ fn told(door: Door, lines: &str) -> String {
     told_of(([127, 0, 0, 1], 7382).into(), door, lines)
 }
 
-/// The same of a node with this cluster door.
+/// What a client is told by a node with this cluster door.
 fn told_of(cluster_client: SocketAddr, door: Door, lines: &str) -> String {
     let now = Now { moment: Moment(1), wall: UnixMillis(1_700_000_000_000) };
     let mut shard = Shard::new(ShardConfig::alone(NodeId(0xabc)), now);

@@ -170,8 +170,8 @@ impl Default for Config {
 pub(crate) const DATAGRAM_BYTES_MIN: usize = 1000;
 
 impl Config {
-    /// The same without Lifeguard: no doubt of itself, no confirmations, as plain SWIM with
-    /// suspicion. To measure what Lifeguard is good for.
+    /// This configuration without Lifeguard: no doubt of itself, no confirmations, as plain SWIM
+    /// with suspicion. To measure what Lifeguard is good for.
     #[must_use]
     pub fn without_lifeguard(self) -> Self {
         Self {

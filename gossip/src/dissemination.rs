@@ -116,7 +116,7 @@ impl Gossip {
         self.send_about(to, to_id, body, to_id);
     }
 
-    /// The same, with what we hold against somebody else first.
+    /// Sends as [`Self::send_with_news`] does, with what we hold against somebody else first.
     pub(crate) fn send_about(&mut self, to: SocketAddr, to_id: NodeId, body: Body, about: NodeId) {
         let held = self.table.with_id(about);
         let held = held.filter(|m| matches!(m.state, State::Suspect | State::Dead));

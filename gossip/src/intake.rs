@@ -237,7 +237,7 @@ mod tests {
     use crate::wire::encode_fitting;
     use piccolo_schema::ids::ClusterId;
 
-    /// Found by fuzzing: the claims of such a message counted before it was rejected.
+    /// Such a message carries claims, too, and those of one that is rejected must not count.
     #[test]
     fn a_join_or_refusal_between_members_changes_nothing() {
         for body in [Body::Join(Join::default()), Body::Refuse(Refusal::Stale(1))] {
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(gossip.table.get("x").map(|x| x.state), Some(State::Dead));
     }
 
-    /// Whoever listens at `[::]` sees IPv4 senders so. It once never took the word of its seeds.
+    /// Whoever listens at `[::]` sees IPv4 senders so, and must still take the word of its seeds.
     #[test]
     fn a_seed_is_known_by_its_mapped_address() {
         let mut gossip = seeking("me");

@@ -59,7 +59,8 @@ pub(crate) enum Body {
     /// You are heard, and supported under this epoch unless it is zero, in answer to the heartbeat
     /// of that time.
     Support { sent: Moment, epoch: u64 },
-    /// The same for those who know it, in short. `pair` stands for everything around it.
+    /// Heartbeat and support in short, for those who know this form. `pair` stands for everything
+    /// around it.
     Beat { pair: u64, beat: Beat },
     /// My cluster, which is not yours, counts you as its member: the first update. To one that
     /// looks for a cluster: this is mine, and the first update is myself. How many of it I hear,

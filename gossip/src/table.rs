@@ -15,7 +15,7 @@ pub(crate) const RANGES: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
     members: BTreeMap<String, Member>,
-    /// The same by id.
+    /// The name of each member, by id.
     names: BTreeMap<NodeId, String>,
     live: usize,
     left: usize,

@@ -79,9 +79,9 @@ impl Placement {
         Self::compress(candidates, replicas, digest, owners_of)
     }
 
-    /// The same places, of which those of `away` stay empty: they come back soon, and find them
-    /// free. A slot that only they own is for whoever would own it without them. The digest stays,
-    /// since nobody's place has changed.
+    /// These places, of which those of `away` stay empty: they come back soon, and find them free.
+    /// A slot that only they own is for whoever would own it without them. The digest stays, since
+    /// nobody's place has changed.
     #[must_use]
     pub fn without(&self, away: &BTreeSet<NodeId>) -> Self {
         let is_here = |of: &&Candidate| !away.contains(&of.id);

@@ -72,7 +72,7 @@ pub fn open(frame: &[u8]) -> capnp::Result<capnp::message::Reader<BufferSegments
     open_within(frame, 4 * frame.len() / WORD_BYTES + 64)
 }
 
-/// The same, of which `words` may be read at most, what is read twice counted twice.
+/// Opens one whole frame, of which `words` may be read at most, what is read twice counted twice.
 pub(crate) fn open_within(
     frame: &[u8],
     words: usize,

@@ -54,7 +54,7 @@ impl World {
         Self::with_copies(seed, shards, 1)
     }
 
-    /// The same, with so many copies of each slot.
+    /// A world as of [`Self::new`], with so many copies of each slot.
     pub fn with_copies(seed: u64, shards: &[u16], copies: usize) -> Self {
         let mut time = Timeline::new(seed);
         let weather = Weather::fair(&mut time.rng);

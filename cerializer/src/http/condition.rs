@@ -33,7 +33,7 @@ impl Conditions {
         })
     }
 
-    /// The same as one condition. `None` if that takes a look first: lists of versions, both
+    /// All of them as one condition. `None` if that takes a look first: lists of versions, both
     /// headers together, or `If-None-Match` with versions.
     pub fn single(&self) -> Option<Condition> {
         match (&self.matches, &self.none_match) {

@@ -205,7 +205,7 @@ impl Problem {
         reply
     }
 
-    /// The same as it stands on the wire, for a connection that closes behind it.
+    /// [`Self::reply`] as it stands on the wire, for a connection that closes behind it.
     pub fn last_words(&self) -> Vec<u8> {
         let (status, body) = (self.kind.parts().1, self.body());
         let again = status == StatusCode::SERVICE_UNAVAILABLE;

@@ -57,7 +57,7 @@ impl Body {
         matches!(self.inner, Inner::Pieces(_))
     }
 
-    /// The same, with something that lives as long.
+    /// This body, with something that lives as long.
     #[must_use]
     pub fn holding(self, held: impl std::fmt::Debug + 'static) -> Self {
         Self { _held: Some(Box::new(held)), ..self }

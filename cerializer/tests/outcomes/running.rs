@@ -20,7 +20,7 @@ impl Running {
         Self::start_under("true", node, flags)
     }
 
-    /// The same, in a shell that has executed `before`.
+    /// Starts cerializer in a shell that has executed `before`.
     pub(crate) fn start_under(before: &str, node: SocketAddr, flags: &[&str]) -> Self {
         // The port is free now, and nobody else asks for ports by number here.
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -69,7 +69,8 @@ impl Running {
         answer(&mut stream)
     }
 
-    /// The same for a request as it stands on the wire; it has to make the connection close.
+    /// Status, head and body for a request as it stands on the wire; it has to make the connection
+    /// close.
     pub(crate) fn say(&self, request: &str) -> (u16, String, Vec<u8>) {
         let mut stream = self.connect();
         drop(stream.write_all(request.as_bytes()));

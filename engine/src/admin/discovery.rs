@@ -21,7 +21,8 @@ pub(super) fn target_groups(members: &[MemberStatus]) -> Vec<TargetGroup> {
 }
 
 fn target_group(member: &MemberStatus) -> TargetGroup {
-    // The same from whichever node the list comes, so that targets named twice are scraped once.
+    // Labels are equal from whichever node the list comes, so that targets named twice are scraped
+    // once.
     let mut labels = BTreeMap::from([("node", member.name.clone())]);
     if !member.zone.is_empty() {
         labels.insert("zone", member.zone.clone());

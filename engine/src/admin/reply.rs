@@ -21,7 +21,7 @@ pub fn problem(status: StatusCode, detail: &str) -> Reply {
     whole(status, PROBLEM, problem_text(status, detail))
 }
 
-/// The same as it stands on the wire, for a connection that closes behind it.
+/// A [`problem`] as it stands on the wire, for a connection that closes behind it.
 pub fn last_words(status: StatusCode, detail: &str) -> Vec<u8> {
     let body = problem_text(status, detail);
     let head = format!(

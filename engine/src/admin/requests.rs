@@ -13,11 +13,11 @@ pub const REQUESTS_MAX: usize = 16;
 pub enum AdminRequest {
     /// Hand over every slot, tell the others, and end.
     Leave,
-    /// The same, as on SIGTERM: this node will be started anew.
+    /// Let others lead its slots and end, as on SIGTERM: this node will be started anew.
     Stop,
     /// End the life of the dead member of this name for good.
     Remove(String),
-    /// The same for all of these at once: slots go on without them.
+    /// End the lives of all these dead members at once: slots go on without them.
     Recover(Vec<String>),
     /// Have slots move no more in the whole cluster but where keys could be lost, or let them.
     PauseMoves(bool),

@@ -49,7 +49,7 @@ pub fn run(flags: &RecoverFlags, out: &mut dyn Write) -> Result<(), CliError> {
     recover(flags, person.then_some(&mut input as &mut dyn BufRead), out)
 }
 
-/// The same; `person` types the answer, if there is one.
+/// Does what [`run`] does; `person` types the answer, if there is one.
 pub(super) fn recover(
     flags: &RecoverFlags,
     person: Option<&mut dyn BufRead>,

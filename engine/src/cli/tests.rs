@@ -49,7 +49,7 @@ pub(super) fn node(status: Status) -> (String, AdminHandle, Arc<Requests>) {
     (address, handle, requests)
 }
 
-/// The same, and the view in which something else can be shown.
+/// An admin listener that shows `status`, and the view in which something else can be shown.
 pub(super) fn changing_node(status: Status) -> (String, AdminHandle, Arc<Requests>, Arc<View>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -31,7 +31,7 @@ macro_rules! commands {
 }
 pub(super) use commands;
 
-/// The same commands with numbers from `first` on.
+/// These commands with numbers from `first` on.
 pub(super) const fn numbered<const N: usize>(
     first: usize,
     mut commands: [Command; N],

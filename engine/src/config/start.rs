@@ -21,7 +21,7 @@ struct ClapFlags {
     expect: Option<usize>,
 }
 
-/// The same, as far as anybody said anything.
+/// How a node comes by its cluster, as far as anybody said anything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StartFlags {
     /// Whether to begin a cluster.

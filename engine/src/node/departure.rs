@@ -13,8 +13,8 @@ use crate::plural::counted;
 /// the first MOVED, so this is time for the slowest to ask once.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// The same if no client needs to hear: time for whoever asked it to leave to see that it holds
-/// nothing any more.
+/// How long a node that leads nothing any more stays if no client needs to hear: time for whoever
+/// asked it to leave to see that it holds nothing any more.
 const GLANCE: Duration = Duration::from_millis(500);
 
 impl Node {

@@ -39,7 +39,7 @@ impl<'a> Args<'a> {
         Self { buffer, spans, first: None }
     }
 
-    /// The same with the hash of the argument at `index` known.
+    /// These arguments, with the hash of the argument at `index` known.
     #[must_use]
     pub fn with_hash(self, index: u16, hash: u64) -> Self {
         Self { first: Some((index, hash)), ..self }
@@ -87,7 +87,7 @@ impl<'a> Args<'a> {
         Key { bytes, hash }
     }
 
-    /// The same to be kept: in what `lender` has of them, or copied.
+    /// These arguments, to be kept: in what `lender` has of them, or copied.
     pub fn kept(&self, lender: &Lender) -> OwnedArgs {
         let (first, last) = (self.spans[0], self.spans[self.len() - 1]);
         let bytes = &self.buffer[first.start as usize..(last.start + last.bytes) as usize];

@@ -61,7 +61,7 @@ pub enum Parsed {
     Rewritten {
         /// First byte behind the line.
         end: usize,
-        /// The same command, unquoted, in a form that [`Parser::next`] reads.
+        /// The command of that line, unquoted, in a form that [`Parser::next`] reads.
         command: Vec<u8>,
     },
     /// An empty line, or a command of no arguments: no reply is due.
@@ -338,8 +338,8 @@ fn header(
     }
 }
 
-/// The same for an integer of up to three digits, as nearly all are: they and the line end are in
-/// one word.
+/// What [`header`] reads, for an integer of up to three digits, as nearly all are: they and the
+/// line end are in one word.
 #[inline]
 fn short_header(buffer: &[u8], at: usize) -> Option<(u64, usize)> {
     let word = u64::from_le_bytes(*buffer.get(at..)?.first_chunk()?);

@@ -32,7 +32,7 @@ impl<'a> Reply<'a> {
         Self { out, resp3, pieces: None }
     }
 
-    /// The same with long values put into `pieces`, not copied.
+    /// Has long values put into `pieces`, not copied.
     #[must_use]
     #[inline]
     pub fn with_pieces(self, pieces: &'a mut Vec<Piece>) -> Self {

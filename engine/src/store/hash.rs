@@ -46,14 +46,14 @@ impl KeyHasher {
         hash
     }
 
-    /// The same hasher, with only the masked bits of each hash left.
+    /// This hasher, with only the masked bits of each hash left.
     #[cfg(test)]
     pub(crate) const fn masked(mut self, mask: u64) -> Self {
         self.forced.0 = mask;
         self
     }
 
-    /// The same hasher, with these bits of each hash set.
+    /// This hasher, with these bits of each hash set.
     #[cfg(test)]
     pub(crate) const fn or(mut self, bits: u64) -> Self {
         self.forced.1 = bits;

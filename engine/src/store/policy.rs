@@ -18,11 +18,11 @@ pub enum Policy {
     VolatileTtl,
     /// What nobody has used of late.
     AllLru,
-    /// The same: uses are counted, so that both are one.
+    /// As [`Self::AllLru`]: uses are counted, so that both are one.
     AllLfu,
     /// As [`Self::AllLru`], of entries that end one day.
     VolatileLru,
-    /// The same.
+    /// As [`Self::VolatileLru`].
     VolatileLfu,
 }
 

@@ -106,8 +106,8 @@ impl CountedTable {
         result
     }
 
-    /// The same for a slot that is led here, and what mostly only reads: `run` returns whether it
-    /// has changed anything. Every plain command comes by here.
+    /// As [`Self::change`], for a slot that is led here, and what mostly only reads: `run` returns
+    /// whether it has changed anything. Every plain command comes by here.
     #[inline]
     pub(crate) fn run_led(
         &mut self,

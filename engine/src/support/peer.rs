@@ -51,7 +51,7 @@ impl Peer {
         Self { address, leads, asked: None, began, answered: None, told }
     }
 
-    /// The same at this address.
+    /// This peer at another address.
     pub(super) const fn at(self, address: SocketAddr) -> Self {
         Self { address, ..self }
     }

@@ -1,4 +1,4 @@
-//! What one client of one shard is told, from bytes in to bytes out: each case was a fault once.
+//! What one client of one shard is told, from bytes in to bytes out.
 
 mod tools;
 
@@ -51,7 +51,7 @@ fn told(lines: &str) -> (String, bool) {
     Node::new(None).told(lines)
 }
 
-/// The same of a node that wants a password.
+/// What a client is told by a node that wants a password.
 fn told_with(password: Option<&str>, lines: &str) -> (String, bool) {
     Node::new(password).told(lines)
 }

@@ -179,7 +179,7 @@ impl Tally {
         (0..OPS).map(|op| self.operations_of(op)).sum()
     }
 
-    /// The same of one kind.
+    /// Requests of one kind that were answered as asked.
     pub(super) fn operations_of(&self, op: usize) -> u64 {
         self.latency[op].len() - self.unanswered[op]
     }

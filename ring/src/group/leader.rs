@@ -71,8 +71,8 @@ impl Group {
         self.append_change(ChangeKind::Data(records), Some(behind), out);
     }
 
-    /// The same for a change of more than [`CHANGE_BYTES_MAX`]: nobody is sent it, and everybody
-    /// who follows gets the slot again, which comes in pieces.
+    /// As [`Self::append`], for a change of more than [`CHANGE_BYTES_MAX`]: nobody is sent it, and
+    /// everybody who follows gets the slot again, which comes in pieces.
     ///
     /// [`CHANGE_BYTES_MAX`]: piccolo_schema::limits::CHANGE_BYTES_MAX
     pub fn append_unsent(&mut self, out: &mut Vec<Effect>) {

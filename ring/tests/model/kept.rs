@@ -17,7 +17,7 @@ pub(crate) struct Kept<T: 'static>(&'static (u64, T));
 /// Values by fingerprint, as the checker itself tells states apart.
 pub(crate) struct Table<T: 'static>(Mutex<HashMap<u64, &'static (u64, T)>>);
 
-/// The same in each run.
+/// A hash that is equal in each run.
 pub(crate) fn fingerprint(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

@@ -115,8 +115,8 @@ pub fn read(frame: &[u8], mut take: impl FnMut(Item<'_>)) -> Result<(), Malforme
     Ok(())
 }
 
-/// The same from the item at index `first` on, until `take` takes one no more by returning false.
-/// Returns the index of that one, `None` if all are taken.
+/// Reads as [`read()`] does, from the item at index `first` on, until `take` takes one no more by
+/// returning false. Returns the index of that one, `None` if all are taken.
 ///
 /// # Errors
 ///

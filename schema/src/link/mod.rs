@@ -137,7 +137,7 @@ pub enum Item<'a> {
     Request(Request<'a>),
     /// What became of a request of ours.
     Reply(u64, Outcome<'a>),
-    /// The same, but the reply is long.
+    /// What became of a request of ours whose reply is long.
     Offer(Offer),
     /// What becomes of a long reply of ours.
     Fetch(Fetch),

@@ -1,5 +1,6 @@
 //! Nodes between two clusters: on their way into one, let in by one while they go into the other,
-//! or counted by one for a name or an address that they share. Most of these ended somebody once.
+//! or counted by one for a name or an address that they share. Here a node that does no wrong is
+//! easily ended.
 
 use std::time::Duration;
 

@@ -333,7 +333,7 @@ fn refuses(command: Command, named: &str) {
     gives_up(command, 2, named);
 }
 
-/// The same with another exit code.
+/// As [`refuses`], with another exit code.
 #[track_caller]
 fn gives_up(mut command: Command, code: i32, named: &str) {
     let folder = folder("refused");

@@ -225,8 +225,8 @@ fn a_transaction_that_writes_more_than_a_frame_takes_reaches_the_followers() {
     });
 }
 
-/// The same without a transaction: a thousand short commands that append to one value of 600 kB.
-/// The peers read all the time.
+/// Changes of more than a frame without a transaction: a thousand short commands that append to one
+/// value of 600 kB. The peers read all the time.
 #[test]
 fn a_pipeline_that_appends_often_ends_no_link() {
     for_seeds("a_pipeline_that_appends_often_ends_no_link", 0..1, |seed| {

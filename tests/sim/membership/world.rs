@@ -160,7 +160,7 @@ impl World {
         self.start_in_generation(index, start, generation);
     }
 
-    /// The same in a generation of the caller's choice.
+    /// Begins a new life of a node in a generation of the caller's choice.
     pub fn start_in_generation(&mut self, index: usize, start: Start, generation: u64) {
         let node = &mut self.nodes[index];
         let me = Me {
@@ -257,7 +257,8 @@ impl World {
         true
     }
 
-    /// The same, looking only every so often: for conditions that are costly to look at.
+    /// As [`Self::run_until`], looking only every so often: for conditions that are costly to look
+    /// at.
     pub fn run_until_looking(
         &mut self,
         limit: Duration,
@@ -328,7 +329,8 @@ impl World {
         Self::perhaps_sealed(seed, loss_max).with_cluster(count)
     }
 
-    /// The same without a key and with timers of the caller's choice.
+    /// Founds a cluster as [`Self::cluster`] does, without a key and with timers of the caller's
+    /// choice.
     pub fn cluster_with(seed: u64, count: usize, loss_max: f64, config: Config) -> Self {
         // It has up to a thousand nodes, and no other cluster.
         Self { config, next_beat: Moment::NEVER, ..Self::new(seed, loss_max) }.with_cluster(count)

@@ -11,7 +11,8 @@ use std::time::Duration;
 /// Time that shards run without waiting before they are bound for the first time.
 const CALM_FIRST: Duration = Duration::from_secs(10);
 
-/// The same after they had to be let go again and again: each time twice as long, up to this.
+/// Each time that shards had to be let go they must run without waiting for twice as long, up to
+/// this.
 const CALM_MOST: Duration = Duration::from_hours(1);
 
 /// What shards wait for a core that is theirs: interrupts, and threads of the system.

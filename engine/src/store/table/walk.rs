@@ -24,8 +24,8 @@ impl SlotTable {
         self.walk_by(u64::MAX, hasher, from, visit)
     }
 
-    /// The same in steps that a cursor can tell: entries that share the top [`WALK_BITS`] of their
-    /// hash are visited together, and no other bits of what is returned are set.
+    /// A [`Self::walk`] in steps that a cursor can tell: entries that share the top [`WALK_BITS`]
+    /// of their hash are visited together, and no other bits of what is returned are set.
     pub fn walk_in_steps(
         &self,
         hasher: &KeyHasher,

@@ -21,7 +21,8 @@ const RELAY_PORT: u16 = 7391;
 /// ring: slots wait 30 s for a node that died. Longer than the 2 s of quiet that a change of
 /// members waits for.
 const SAME_FOR: Duration = Duration::from_secs(6);
-/// The same once every slot is in its place: what nodes say of themselves may be half a second old.
+/// How long the table of leaders must stay as it is once every slot is in its place: what nodes say
+/// of themselves may be half a second old.
 const IN_PLACE_FOR: Duration = Duration::from_secs(1);
 
 /// One node: its command line, and its process while it runs.
@@ -160,7 +161,7 @@ impl Cluster {
         Self::start_as(case, count, flags, &piccolo())
     }
 
-    /// The same of another build of `piccolo`.
+    /// A settled cluster of another build of `piccolo`.
     #[track_caller]
     pub(crate) fn start_as(case: &str, count: usize, flags: &[&str], program: &Path) -> Self {
         let folder = folder(case);

@@ -34,7 +34,7 @@ impl Process {
         Self::spawn(name, command, folder)
     }
 
-    /// The same with a standard input that says nothing until [`Self::close_stdin`].
+    /// As [`Self::start`], with a standard input that says nothing until [`Self::close_stdin`].
     #[track_caller]
     pub(crate) fn start_open(name: &str, mut command: Command, folder: &Path) -> Self {
         command.stdin(Stdio::piped());
