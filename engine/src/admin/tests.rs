@@ -13,7 +13,7 @@ use super::status::{
     SlotRangeStatus,
 };
 use super::*;
-use crate::cli::http::{self, Answer};
+use crate::cli::http::{self, HttpResponse};
 use crate::shard::Shared;
 
 /// Far more than an answer takes; a test that waits this long has failed.
@@ -103,7 +103,7 @@ impl Admin {
         Self { address, view, requests, woken, handle }
     }
 
-    fn ask(&self, method: &str, path: &str) -> Answer {
+    fn ask(&self, method: &str, path: &str) -> HttpResponse {
         http::exchange(method, &self.address.to_string(), path, PATIENCE).unwrap()
     }
 
