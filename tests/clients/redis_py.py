@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """redis-py with its defaults, as one of the programs of clients_under_change.rs.
 
-    redis_py.py single|cluster run|count PREFIX ADDRESS ADDRESS
+redis_py.py single|cluster run|count PREFIX ADDRESS ADDRESS
 """
 
 import redis

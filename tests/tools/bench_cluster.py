@@ -36,8 +36,8 @@ def nodes(options, binary, first, folder):
         address = [f"--{door}=127.0.0.1:{port + more}" for door, more in DOORS]
         words = [binary, "serve", *start, *address, f"--name=n{at}", "--shards=1"]
         words += ["--pin=off", f"--replicas={options.replicas}"]
-        log = open(os.path.join(folder, f"n{port}.log"), "w")
-        started.append(subprocess.Popen(words, stderr=log))
+        with open(os.path.join(folder, f"n{port}.log"), "w") as log:
+            started.append(subprocess.Popen(words, stderr=log))
     until = time.time() + 60
     while not all(ready(first + 2 + 10 * at) for at in range(options.nodes)):
         if time.time() > until:
@@ -91,7 +91,7 @@ def main():
         print("| workload | server | CPU us/op, all nodes | ops/s | p50 ms | p99 ms |")
         print("|---|---|---:|---:|---:|---:|")
         for (command, pipeline, name), rows in figures.items():
-            us, rate, p50, p99 = (statistics.median(column) for column in zip(*rows))
+            us, rate, p50, p99 = (statistics.median(column) for column in zip(*rows, strict=True))
             row = f"{us:.2f} | {rate:.0f} | {p50:.2f} | {p99:.2f}"
             print(f"| {command} P{pipeline} | {name} | {row} |")
     finally:

@@ -91,12 +91,11 @@ class Server:
 
 
 def piccolo(args, ports, folder):
-    client, cluster, peer, admin = ports
     command = [args.piccolo, "serve", "--create", "--name", "bench", "--replicas", "1"]
     command += ["--shards", "1", "--pin", "off", "--drain", "0"]
-    for flag, port in zip(("client", "cluster-client", "peer", "admin"), ports):
+    for flag, port in zip(("client", "cluster-client", "peer", "admin"), ports, strict=True):
         command += [f"--{flag}", f"127.0.0.1:{port}"]
-    return Server(command, client, folder)
+    return Server(command, ports[0], folder)
 
 
 def redis(port, folder):
@@ -243,14 +242,14 @@ def cost(args, servers):
         server.call("CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lru")
         new_keys(server, 1_500_000)
     for _ in range(args.rounds):
-        for server, single in zip(servers, costs):
+        for server, single in zip(servers, costs, strict=True):
             before, evicted = cpu_s([server.process]), server.info("evicted_keys")
             new_keys(server, many)
             single.append((cpu_s([server.process]) - before) * 1e6 / many)
             evicted = server.info("evicted_keys") - evicted
             assert evicted > many * 0.8, f"only {evicted} keys were evicted"
     ours, theirs = (statistics.median(single) for single in costs)
-    ratio = statistics.median(one / other for one, other in zip(*costs))
+    ratio = statistics.median(one / other for one, other in zip(*costs, strict=True))
     print("| SET of a new key while evicting | piccolo us | redis-server us | ratio |")
     print(f"|---|---:|---:|---:|\n| pipeline 16 | {ours:.2f} | {theirs:.2f} | {ratio:.2f} |")
 

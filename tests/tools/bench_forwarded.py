@@ -63,10 +63,12 @@ def main():
                 ask(port, ["GET", key], options.pipeline, count)
                 runs.append((cpu_s(processes) - before) / count * 1e6)
         local, other = sorted(spent.values(), key=statistics.median)
-        ratios = [far / near for near, far in zip(local, other)]
-        print(f"GET P{options.pipeline}, us of both nodes: at the node with the key"
-              f" {statistics.median(local):.2f}, through the other {statistics.median(other):.2f};"
-              f" {statistics.median(ratios):.2f} times ({min(ratios):.2f} to {max(ratios):.2f})")
+        ratios = [far / near for near, far in zip(local, other, strict=True)]
+        print(
+            f"GET P{options.pipeline}, us of both nodes: at the node with the key"
+            f" {statistics.median(local):.2f}, through the other {statistics.median(other):.2f};"
+            f" {statistics.median(ratios):.2f} times ({min(ratios):.2f} to {max(ratios):.2f})"
+        )
     finally:
         for process in processes:
             process.kill()

@@ -92,7 +92,9 @@ def command(args, ports, folder):
         return ["redis-server", "--port", str(ports[0]), "--save", "", "--dir", folder]
     serve = [args.piccolo, "serve", "--create", "--name", "bench", "--replicas", "1"]
     serve += ["--shards", str(args.shards)]
-    for door, port in zip(("--client", "--cluster-client", "--peer", "--admin"), ports):
+    for door, port in zip(
+        ("--client", "--cluster-client", "--peer", "--admin"), ports, strict=True
+    ):
         serve += [door, f"127.0.0.1:{port}"]
     return serve
 
@@ -140,7 +142,10 @@ def measure(server, port, args):
     for thread in threads:
         thread.join()
     took = told.recv()
-    at = lambda share: took[int(share * (len(took) - 1))] * 1000
+
+    def at(share):
+        return took[int(share * (len(took) - 1))] * 1000
+
     peak = memory(server, "VmHWM")
     print(f"{len(done)} values in {args.seconds:g} s, {KEYS * VALUE // MIB} MiB stored")
     print(f"resident: {stored:.0f} MiB before, {peak:.0f} at most")

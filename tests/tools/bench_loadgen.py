@@ -73,7 +73,7 @@ def measure(args, name, port):
             for one in sorted(commands, reverse=turn % 2 == 1):
                 costs[one].append(cost(commands[one], args.requests))
         ours, theirs = costs["loadgen"], costs["redis-benchmark"]
-        ratios = [a / b for a, b in zip(ours, theirs)]
+        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
         ratio = statistics.median(ratios)
         print(
             f"| {name}, {op} | {statistics.median(ours):.3f} | {statistics.median(theirs):.3f} "

@@ -123,8 +123,11 @@ def change(options, name, nodes, begin, done, idle):
         fewest = SLOTS * options.replicas / 4
         each = cost / (moved * options.keys / SLOTS) * 1e6
         figures = f"{each:.1f} | {moved / fewest:.2f}"
-    print(f"| {name} | {took:.1f} | {last - first:.1f} | {figures} | {errors} "
-          f"| {p999:.1f} | {longest:.0f} | {stolen_ms() - stolen} |", flush=True)
+    print(
+        f"| {name} | {took:.1f} | {last - first:.1f} | {figures} | {errors} "
+        f"| {p999:.1f} | {longest:.0f} | {stolen_ms() - stolen} |",
+        flush=True,
+    )
     return newcomer
 
 
@@ -144,20 +147,35 @@ def main():
         words = [options.loadgen, "load", f"resp://127.0.0.1:{FIRST}"]
         words += ["--keys", str(options.keys)]
         subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
-        print("| what | s until in place | of which moving | us/key moved | moved/fewest | errors "
-              "| p99.9 ms | longest ms | stolen ms |\n|---" + 8 * "|---:" + "|")
+        print(
+            "| what | s until in place | of which moving | us/key moved | moved/fewest | errors "
+            "| p99.9 ms | longest ms | stolen ms |\n|---" + 8 * "|---:" + "|"
+        )
         clients, spent, began = load(options, 10), cpu_s(nodes.values()), time.time()
         stolen = stolen_ms()
         errors, p999, longest = waits(clients)
         idle = (cpu_s(nodes.values()) - spent) / (time.time() - began)
-        print(f"| nothing | | | | | {errors} | {p999:.1f} | {longest:.0f} "
-              f"| {stolen_ms() - stolen} |", flush=True)
-        nodes[3] = change(options, "a fourth node joins", nodes, lambda: serve(options, 3, folder),
-                          lambda: ready(FIRST + 32), idle)
+        print(
+            f"| nothing | | | | | {errors} | {p999:.1f} | {longest:.0f} | {stolen_ms() - stolen} |",
+            flush=True,
+        )
+        nodes[3] = change(
+            options,
+            "a fourth node joins",
+            nodes,
+            lambda: serve(options, 3, folder),
+            lambda: ready(FIRST + 32),
+            idle,
+        )
         leave = [options.piccolo, "leave", "--admin", f"127.0.0.1:{FIRST + 32}"]
-        change(options, "it leaves", nodes,
-               lambda: subprocess.Popen(leave, stdout=subprocess.DEVNULL) and None,
-               lambda: nodes[3].poll() is not None, idle)
+        change(
+            options,
+            "it leaves",
+            nodes,
+            lambda: subprocess.Popen(leave, stdout=subprocess.DEVNULL) and None,
+            lambda: nodes[3].poll() is not None,
+            idle,
+        )
     finally:
         for process in nodes.values():
             process.kill()

@@ -63,7 +63,7 @@ def table(runs):
         op, pipe = workload.split("/")
         rounds = sorted({key[2] for key in cost if key[:2] == (op, int(pipe))})
         by_name = {n: [cost[op, int(pipe), r, n] for r in rounds] for n in names}
-        ratios = [a / b for a, b in zip(by_name["piccolo"], by_name["redis"])]
+        ratios = [a / b for a, b in zip(by_name["piccolo"], by_name["redis"], strict=True)]
         medians = [f"{statistics.median(by_name[name]):.2f}" for name in names]
         cells = [f"{op}, pipeline {pipe}", *medians, f"{statistics.median(ratios):.2f}"]
         rows.append("| " + " | ".join(cells) + " |")

@@ -51,13 +51,13 @@ def wait_for(port, limit=30):
             return
         except OSError:
             if time.monotonic() > deadline:
-                raise SystemExit(f"nobody listens on {port}")
+                raise SystemExit(f"nobody listens on {port}") from None
             time.sleep(0.05)
 
 
 def start(command, folder, name):
-    log = open(os.path.join(folder, name + ".log"), "w")
-    return subprocess.Popen(command, stdout=log, stderr=log, cwd=folder)
+    with open(os.path.join(folder, name + ".log"), "w") as log:
+        return subprocess.Popen(command, stdout=log, stderr=log, cwd=folder)
 
 
 def sides(args, folder):
@@ -73,9 +73,16 @@ def sides(args, folder):
     store = ["redis-server", "--port", str(redis), "--bind", "127.0.0.1", "--save", ""]
     store += ["--appendonly", "no"]
     config = {
-        "redis_host": "127.0.0.1", "redis_port": redis, "http_host": "127.0.0.1",
-        "http_port": webdis, "threads": 1, "pool_size": 20, "daemonize": False,
-        "websockets": False, "verbosity": 1, "logfile": os.path.join(folder, "webdis.own.log"),
+        "redis_host": "127.0.0.1",
+        "redis_port": redis,
+        "http_host": "127.0.0.1",
+        "http_port": webdis,
+        "threads": 1,
+        "pool_size": 20,
+        "daemonize": False,
+        "websockets": False,
+        "verbosity": 1,
+        "logfile": os.path.join(folder, "webdis.own.log"),
     }
     with open(os.path.join(folder, "webdis.json"), "w") as file:
         json.dump(config, file)
@@ -114,8 +121,9 @@ def run(processes, port, script, secs):
     """Requests in one run of wrk, and microseconds of CPU for each."""
     command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{secs}s", "-s", script]
     before = cpu_s(processes)
-    out = subprocess.run(command + [f"http://127.0.0.1:{port}"], check=True, text=True,
-                         stdout=subprocess.PIPE).stdout
+    out = subprocess.run(
+        [*command, f"http://127.0.0.1:{port}"], check=True, text=True, stdout=subprocess.PIPE
+    ).stdout
     spent = cpu_s(processes) - before
     if "Non-2xx" in out or "Socket errors" in out:
         raise SystemExit(out)
@@ -158,9 +166,11 @@ def main():
         ours, theirs = figures[op, "ours"], figures[op, "theirs"]
         median = [statistics.median(cost for cost, _ in side) for side in (ours, theirs)]
         rates = [statistics.median(rate for _, rate in side) for side in (ours, theirs)]
-        ratio = statistics.median(a[0] / b[0] for a, b in zip(ours, theirs))
-        print(f"| {op.upper()} | {median[0]:.1f} | {median[1]:.1f} | {ratio:.2f} |"
-              f" {rates[0]:.0f} / {rates[1]:.0f} |")
+        ratio = statistics.median(a[0] / b[0] for a, b in zip(ours, theirs, strict=True))
+        print(
+            f"| {op.upper()} | {median[0]:.1f} | {median[1]:.1f} | {ratio:.2f} |"
+            f" {rates[0]:.0f} / {rates[1]:.0f} |"
+        )
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ soon as it does.
 """
 
 import argparse
+import contextlib
 import heapq
 import random
 import select
@@ -66,11 +67,9 @@ class Way:
     def give(self, now):
         """Hands over what is due."""
         while self.frames and self.frames[0][0] <= now:
-            try:
+            # The other end is down, or its queue is full: lost, as on any cable.
+            with contextlib.suppress(OSError):
                 self.sink.send(heapq.heappop(self.frames)[2])
-            except OSError:
-                # The other end is down, or its queue is full: lost, as on any cable.
-                pass
 
 
 def main():

@@ -48,7 +48,7 @@ def main():
                 pipe.set(name, record)
             else:
                 pipe.get(name)
-        for (name, _), reply in zip(lot, pipe.execute()):
+        for (name, _), reply in zip(lot, pipe.execute(), strict=True):
             if what == "read":
                 sys.stdout.buffer.write(b"%s\n" % reply)
             elif reply is not True:

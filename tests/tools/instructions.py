@@ -38,7 +38,7 @@ def counts(program, cases):
 
 def main():
     failed = False
-    for (op, pipeline), count in zip(BARS, counts(sys.argv[1], BARS)):
+    for (op, pipeline), count in zip(BARS, counts(sys.argv[1], BARS), strict=True):
         assert count > 0, "callgrind knows the turns by another name"
         bar, each = BARS[op, pipeline], count / (TURNS * pipeline)
         over = each > bar * SLACK
