@@ -13,6 +13,8 @@ memory  What the process takes, by its limit (--limit-mib), while the sizes of v
 wait    What a GET waits at most, but for one in a thousand, beside 20,000 SETs of new keys a
         second: of a store that evicts, and of one without a limit.
 
+Fails if a goal is missed.
+
   bench_evict.py --piccolo target/release/piccolo --loadgen target/release/loadgen
   bench_evict.py --quick hits
 """
@@ -29,6 +31,7 @@ import tempfile
 import time
 from itertools import accumulate
 
+from goals import Goals
 from servers import cpu_s, free_ports
 
 VALUE = b"x" * 100
@@ -37,6 +40,9 @@ MISS_BYTES = len(b"$-1\r\n")
 # Requests on their way at once.
 BATCH = 50
 ROOM_PERCENT = (5, 20)
+BEHIND_POINTS_MAX = 2
+COST_RATIO_MAX = 0.4
+WAIT_RATIO_MAX = 1.5
 KINDS = ("steady", "drift", "scans")
 NAMES = ("piccolo", "redis-server")
 SIZES = ("100..100", "10..3000", "60..200", "2000..2100", "20..60", "10..20000", "100..100")
@@ -214,7 +220,7 @@ def hits_of(server, traffic, kind, room):
     return 100 * hits / counted, server.keys()
 
 
-def hits(args, servers):
+def hits(args, servers, goals):
     keys, kinds = 100_000 if args.quick else 1_000_000, KINDS
     if args.trace:
         traffic, kinds = Trace(args.trace, args.column), ("trace",)
@@ -222,6 +228,7 @@ def hits(args, servers):
     else:
         traffic = Traffic(keys, args.requests or 3 * keys)
     print("| traffic | room for | piccolo | redis-server | keys held |\n|---|---:|---:|---:|---:|")
+    behind = []
     for kind in kinds:
         for percent in ROOM_PERCENT:
             room = keys * percent // 100
@@ -232,9 +239,12 @@ def hits(args, servers):
                 f"| {kind} | {percent} % | {ours:.1f} % | {theirs:.1f} % | {held}, {others} |",
                 flush=True,
             )
+            behind.append(theirs - ours)
+    goals.at_most("points below redis-server", max(behind), BEHIND_POINTS_MAX)
+    goals.holds("above it in most", 2 * sum(points < 0 for points in behind) > len(behind))
 
 
-def cost(args, servers):
+def cost(args, servers, goals):
     many = 300_000 if args.quick else 2_000_000
     costs = [[] for _ in servers]
     for server in servers:
@@ -252,6 +262,7 @@ def cost(args, servers):
     ratio = statistics.median(one / other for one, other in zip(*costs, strict=True))
     print("| SET of a new key while evicting | piccolo us | redis-server us | ratio |")
     print(f"|---|---:|---:|---:|\n| pipeline 16 | {ours:.2f} | {theirs:.2f} | {ratio:.2f} |")
+    goals.at_most("CPU over that of redis-server", ratio, COST_RATIO_MAX)
 
 
 def new_keys(server, many):
@@ -260,7 +271,7 @@ def new_keys(server, many):
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-def memory(args, servers):
+def memory(args, servers, _):
     limit, seconds = args.limit_mib << 20, 3 if args.quick else 20
     print("| values of | " + " | ".join(f"{name}: at most | at the end" for name in NAMES) + " |")
     print("|---|---:|---:|---:|---:|")
@@ -288,7 +299,7 @@ def resident(process):
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-def wait(args, servers):
+def wait(args, servers, goals):
     server, seconds = servers[0], "3s" if args.quick else "10s"
     target, rounds = f"resp://127.0.0.1:{server.port}", {"0": [], "100mb": []}
     for _ in range(args.rounds):
@@ -296,19 +307,25 @@ def wait(args, servers):
             server.call("FLUSHALL")
             server.call(f"CONFIG SET maxmemory {most} maxmemory-policy allkeys-lru")
             new_keys(server, 1_000_000)
+            load = [args.loadgen, "load", target, "--keys", "100k", "-P", "16"]
+            subprocess.run(load, check=True, stdout=subprocess.DEVNULL)
+            evicted = server.info("evicted_keys")
             sets = [args.loadgen, "run", target, "--ratio", "set=1", "--rate", "20k", "--keys"]
             sets += ["1000m", "--duration", "60s", "--value-size", "100"]
             beside = subprocess.Popen(sets, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             gets = [args.loadgen, "run", target, "--ratio", "get=1", "--rate", "5k", "--keys"]
-            gets += ["1m", "--duration", seconds, "--warmup", "1s", "--format", "json"]
+            gets += ["100k", "--duration", seconds, "--warmup", "1s", "--format", "json"]
             told = json.loads(subprocess.run(gets, check=True, stdout=subprocess.PIPE).stdout)
             beside.terminate()
             beside.wait()
+            evicted = server.info("evicted_keys") - evicted
+            assert (evicted > 10_000) == (most != "0"), f"{evicted} evicted at a limit of {most}"
             waits.append(p999(told))
     plain, evicting = (statistics.median(waits) for waits in rounds.values())
     ratio = evicting / plain
     print("| p99.9 of GET beside 20,000 SETs a second | us |\n|---|---:|")
     print(f"| no limit | {plain:.0f} |\n| evicting | {evicting:.0f}, {ratio:.2f} times |")
+    goals.at_most("p99.9 over that without a limit", ratio, WAIT_RATIO_MAX)
 
 
 def p999(told):
@@ -327,7 +344,7 @@ def main():
     parser.add_argument("--requests", type=int, default=0, help="of each kind of traffic")
     parser.add_argument("--first-port", type=int, default=0, help="of five; else any that are free")
     parser.add_argument("--quick", action="store_true", help="a tenth of the keys, in a minute")
-    args = parser.parse_args()
+    args, goals = parser.parse_args(), Goals()
     args.piccolo, args.loadgen = map(os.path.abspath, (args.piccolo, args.loadgen))
     first = args.first_port
     ports = list(range(first, first + 5)) if first else free_ports(5)
@@ -336,10 +353,11 @@ def main():
         servers = [piccolo(args, ports[:4], folder), redis(ports[4], folder)]
         try:
             for what in args.what or benches:
-                benches[what](args, servers)
+                benches[what](args, servers, goals)
         finally:
             for server in servers:
                 server.stop()
+    goals.end()
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ import resource
 import time
 
 import bench_large
+from resp import Client
 
 ALL = 10_000
 # These pay for what is made once.
@@ -26,7 +27,7 @@ def private(server):
 
 
 def clients(port, count):
-    opened = [bench_large.Client(port) for _ in range(count)]
+    opened = [Client(port) for _ in range(count)]
     for client in opened:
         client.call("PING")
     time.sleep(1)

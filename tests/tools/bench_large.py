@@ -14,12 +14,12 @@ import contextlib
 import multiprocessing
 import os
 import random
-import socket
 import subprocess
 import tempfile
 import threading
 import time
 
+from resp import Client
 from servers import free_ports
 
 MIB = 1 << 20
@@ -27,35 +27,6 @@ VALUE = 64 * MIB
 KEYS = 10
 CONNECTIONS = 20
 SLOW_MICROS = 5000
-
-
-class Client:
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.file = self.socket.makefile("rb")
-
-    def call(self, *words):
-        words = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-        self.socket.sendall(b"*%d\r\n" % len(words))
-        for word in words:
-            self.socket.sendall(b"$%d\r\n" % len(word))
-            self.socket.sendall(word)
-            self.socket.sendall(b"\r\n")
-        return self.reply()
-
-    def reply(self):
-        line = self.file.readline()
-        kind, rest = line[:1], line[1:-2]
-        if kind == b"$":
-            value = self.file.read(int(rest))
-            self.file.read(2)
-            return value
-        if kind == b"*":
-            return [self.reply() for _ in range(int(rest))]
-        if kind not in (b"+", b":"):
-            raise SystemExit(f"the server said {line!r}")
-        return rest
 
 
 def values(port, until, done, seed):
@@ -89,7 +60,8 @@ def memory(server, field):
 
 def command(args, ports, folder):
     if args.redis:
-        return ["redis-server", "--port", str(ports[0]), "--save", "", "--dir", folder]
+        address = ["--bind", "127.0.0.1", "--port", str(ports[0])]
+        return ["redis-server", *address, "--save", "", "--dir", folder]
     serve = [args.piccolo, "serve", "--create", "--name", "bench", "--replicas", "1"]
     serve += ["--shards", str(args.shards)]
     for door, port in zip(

@@ -12,6 +12,7 @@ import multiprocessing
 import time
 
 from bench_large import connect, serving
+from resp import encode
 
 KEYS = 1_000_000
 PART = 50_000
@@ -28,16 +29,13 @@ def reads(port, until, answer):
     answer.send(sorted(took))
 
 
-def command(name, words):
-    words = [name, *words]
-    told = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
-    return b"*%d\r\n" % len(words) + told
-
-
 def ask_for_all(client, question, length):
     client.socket.sendall(question)
     while length > 0:
-        length -= len(client.file.read(min(length, 1 << 20)))
+        told = client.file.read(min(length, 1 << 20))
+        if not told:
+            raise SystemExit(f"the server has gone, {length} bytes before the end of its reply")
+        length -= len(told)
 
 
 def main():
@@ -51,9 +49,8 @@ def main():
         client = connect(port)
         for start in range(0, KEYS, PART):
             pairs = [word for key in keys[start : start + PART] for word in (key, value)]
-            client.socket.sendall(command(b"MSET", pairs))
-            client.reply()
-        question = command(b"MGET", keys)
+            client.call("MSET", *pairs)
+        question = encode("MGET", *keys)
         length = len(b"*%d\r\n" % KEYS) + KEYS * len(b"$20\r\n%s\r\n" % value)
         for _ in range(ROUNDS):
             told, answer = multiprocessing.Pipe(duplex=False)

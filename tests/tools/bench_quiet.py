@@ -1,0 +1,83 @@
+#!/usr/bin/env python3
+"""What a cluster costs that has nothing to do, and how soon it notices a crash all the same.
+
+Of clusters with all defaults, for the node that takes most: bytes of datagrams (without the headers
+of UDP and IP), bytes on links, and processor time. Then a node is killed, and keys of every node
+are written. Fails if a goal is missed.
+
+  bench_quiet.py --piccolo target/release/piccolo [--nodes 3 12] [--seconds 30]
+"""
+
+import argparse
+import time
+
+from goals import Goals
+from nodes import cluster
+from resp import Refused
+from servers import cpu_s
+
+# Both by the number of nodes for which there is a goal.
+DATAGRAM_KB_MAX = {3: 1.5, 12: 8}
+CORE_PERCENT_MAX = {3: 1}
+FAILOVER_SECONDS_MAX = 2
+# Seconds in which copies that are too many are let go.
+CALM_SECONDS = 10
+KEYS = 200
+
+
+def spent(node):
+    """So far: kB of datagrams, kB on links, hundredths of a second of processor."""
+    metrics, name = node.metrics(), 'piccolo_network_transmit_bytes_total{proto="%s"}'
+    sent = [metrics[name % way] / 1000 for way in ("gossip", "peer")]
+    return [*sent, 100 * cpu_s([node.process])]
+
+
+def rates(nodes, seconds):
+    """The most that any node spends of each in a second."""
+    before = [spent(node) for node in nodes]
+    time.sleep(seconds)
+    each = [
+        [(now - then) / seconds for now, then in zip(spent(node), first, strict=True)]
+        for node, first in zip(nodes, before, strict=True)
+    ]
+    return map(max, zip(*each, strict=True))
+
+
+def failover(nodes):
+    """Seconds from a crash until every key has been written."""
+    client, began = nodes[0].connect(), time.monotonic()
+    nodes[-1].kill()
+    for key in range(KEYS):
+        try:
+            client.call("SET", key, 1)
+        except Refused as refusal:
+            if not str(refusal).startswith("UNKNOWN"):
+                raise
+            client.call("SET", key, 1)
+    return time.monotonic() - began
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 12], help="3 or more each")
+    parser.add_argument("--seconds", type=float, default=30)
+    args, goals = parser.parse_args(), Goals()
+    for count in args.nodes:
+        with cluster(args.piccolo, count) as nodes:
+            time.sleep(CALM_SECONDS)
+            datagrams, links, percent = rates(nodes, args.seconds)
+            print(
+                f"one of {count} nodes: {datagrams:.1f} kB/s of datagrams, {links:.1f} on links,"
+                f" {percent:.2f} % of a core"
+            )
+            if count in DATAGRAM_KB_MAX:
+                goals.at_most("kB/s of datagrams", datagrams, DATAGRAM_KB_MAX[count])
+            if count in CORE_PERCENT_MAX:
+                goals.at_most("% of a core", percent, CORE_PERCENT_MAX[count])
+            goals.at_most("seconds from a crash to writes", failover(nodes), FAILOVER_SECONDS_MAX)
+    goals.end()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,81 @@
+#!/usr/bin/env python3
+"""django-redis, the cache store of Rails and keyv, unmodified, on a store that is full.
+
+Each writes, reads and deletes several times what the store holds (tests/clients/caches), and ends
+at the first error or wrong value. What needs scripts is left out: `incr()` and locks of
+django-redis. Fails unless all get through, and find nearly all that they have just written.
+
+Installs django-redis and keyv into --folder. Rails is Debian's: ruby-activesupport and ruby-redis.
+
+  cache_libraries.py --piccolo target/release/piccolo [--nodes 1 3] [--rounds 3000]
+"""
+
+import argparse
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from goals import Goals
+from nodes import cluster
+
+PYTHON_PACKAGES = ("django==5.2.20", "django-redis==7.0.0", "redis==8.1.0")
+NODE_PACKAGES = ("keyv@5.6.0", "@keyv/redis@5.1.6")
+PROGRAMS = Path(__file__).resolve().parents[1] / "clients/caches"
+LIMIT_MIB = 16
+# Of the keys that are read in the round in which they were written.
+MISSED_PERCENT_MAX = 2
+
+
+def install(folder):
+    """The command of each library."""
+    python = folder / "python/bin/python3"
+    if not python.exists():
+        subprocess.run([sys.executable, "-m", "venv", folder / "python"], check=True)
+    subprocess.run([python, "-m", "pip", "install", "-q", *PYTHON_PACKAGES], check=True)
+    npm = ["npm", "install", "--prefix", folder, "--no-audit", "--no-fund", "--loglevel=error"]
+    subprocess.run([*npm, *NODE_PACKAGES], check=True, stdout=subprocess.DEVNULL)
+    os.environ["NODE_PATH"] = str(folder / "node_modules")
+    return {
+        "django-redis": [python, PROGRAMS / "with_django.py"],
+        "Rails": ["ruby", PROGRAMS / "with_rails.rb"],
+        "keyv": ["node", PROGRAMS / "with_keyv.js"],
+    }
+
+
+def evicted(nodes):
+    return int(sum(node.metrics()["piccolo_evicted_keys_total"] for node in nodes))
+
+
+def play(nodes, name, command, rounds, goals):
+    client = nodes[0].connect()
+    for lot in range(LIMIT_MIB):
+        client.call_all([("SET", f"{name}:{lot}:{key}", bytes(1024)) for key in range(1024)])
+    before, url = evicted(nodes), f"redis://127.0.0.1:{nodes[0].ports['client']}"
+    ended = subprocess.run([*command, url, str(rounds)], stdout=subprocess.PIPE)
+    gone = evicted(nodes) - before
+    goals.holds(f"{name}: no error while {gone} keys were evicted", ended.returncode == 0 and gone)
+    if ended.returncode == 0:
+        missed = 100 - 100 * int(ended.stdout) / rounds
+        goals.at_most(f"{name}: % of new keys gone at once", missed, MISSED_PERCENT_MAX)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--nodes", type=int, nargs="+", default=[1, 3])
+    parser.add_argument("--rounds", type=int, default=3000, help="some 16 kB are written in each")
+    parser.add_argument("--folder", type=Path, default="target/cache-libraries")
+    args, goals = parser.parse_args(), Goals()
+    libraries = install(args.folder.resolve())
+    flags = [f"--max-memory={LIMIT_MIB}m", "--evict=allkeys-lru"]
+    for count in args.nodes:
+        print(f"nodes: {count}")
+        with cluster(args.piccolo, count, flags) as nodes:
+            for name, command in libraries.items():
+                play(nodes, name, command, args.rounds, goals)
+    goals.end()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,128 @@
+#!/usr/bin/env python3
+"""A cache whose keys would take twice its memory, under an hour's worth of traffic.
+
+That is 18 million requests, 5000 a second, sent as fast as they are answered: half of them writes,
+a third of those with a time to live, of values that have another size each time. No request may be
+refused, a read finds the last value or none, and memory stays near the limit, both as the node
+counts it and as the system does, less what the empty process took.
+
+Copies cannot be read while they follow. So at the end each node is killed and started again in
+turn, and those who take over have to have the very same keys and values. Fails if a goal is missed.
+
+  full_cache.py --piccolo target/release/piccolo [--nodes 1 3] [--requests 18000000]
+"""
+
+import argparse
+import random
+import zlib
+
+from goals import Goals
+from nodes import cluster, settle
+
+VALUE_BYTES_MAX = 2000
+# Both in limits. The second is what the guide promises.
+USED_MAX = 1.1
+RESIDENT_MAX = 1.2
+PIPELINE = 500
+# Pipelines between two looks at memory.
+LOOK = 10
+# Longer than any run: what is gone was evicted.
+LIFE_SECONDS = 86400
+USED, RESIDENT = "piccolo_memory_used_bytes", "process_resident_memory_bytes"
+
+
+class Traffic:
+    """Requests from one seed, and the checksum of what each key was set to last."""
+
+    def __init__(self, keys):
+        self.dice, self.keys, self.written = random.Random(7380), keys, {}
+        self.noise = self.dice.randbytes(1 << 20)
+        self.hits = self.wrong = 0
+
+    def play(self, client):
+        """One pipeline."""
+        commands, expected = [], []
+        for _ in range(PIPELINE // 2):
+            key = self.key()
+            commands += [("GET", key)]
+            expected.append(self.written.get(key))
+            commands += [self.write()]
+        for found, checksum in zip(client.call_all(commands)[::2], expected, strict=True):
+            if found is not None:
+                self.hits += 1
+                self.wrong += zlib.crc32(found) != checksum
+
+    def key(self):
+        return b"key:%d" % self.dice.randrange(self.keys)
+
+    def write(self):
+        key, start = self.key(), self.dice.randrange(len(self.noise) - VALUE_BYTES_MAX)
+        value = self.noise[start : start + self.dice.randrange(VALUE_BYTES_MAX)]
+        self.written[key] = zlib.crc32(value)
+        return ("SET", key, value) if start % 3 else ("SET", key, value, "EX", LIFE_SECONDS)
+
+
+def load(nodes, traffic, args, goals):
+    clients, limit = [node.connect() for node in nodes], args.limit_mib << 20
+    empty = min(node.metrics()[RESIDENT] for node in nodes)
+    used = resident = 0
+    for number in range(args.requests // PIPELINE):
+        traffic.play(clients[number % len(clients)])
+        if number % LOOK == 0:
+            for metrics in (node.metrics() for node in nodes):
+                used, resident = max(used, metrics[USED]), max(resident, metrics[RESIDENT])
+    evicted = sum(node.metrics()["piccolo_evicted_keys_total"] for node in nodes)
+    goals.holds(f"no error, {traffic.hits} hits, {evicted:.0f} evicted", traffic.hits and evicted)
+    goals.at_most("wrong values", traffic.wrong, 0)
+    goals.at_most("used memory, in limits", used / limit, USED_MAX)
+    what = f"resident memory ({resident / limit:.2f} in all) above that of the empty node"
+    goals.at_most(what, (resident - empty) / limit, RESIDENT_MAX)
+
+
+def compare_copies(nodes, traffic, goals):
+    # Nothing is evicted from here on, and a node that starts again has no limit either.
+    for node in nodes:
+        node.connect().call("CONFIG", "SET", "maxmemory", 0, "maxmemory-policy", "noeviction")
+    held = contents(nodes[0], traffic)
+    goals.holds(f"{len(held)} keys have their last value", held.items() <= traffic.written.items())
+    for at, node in enumerate(nodes):
+        other = nodes[at - 1]
+        node.kill()
+        differing = {key for key, _ in contents(other, traffic).items() ^ held.items()}
+        goals.at_most(f"keys that differ without {node.name}", len(differing), 0)
+        node.start(seed=other)
+        settle(nodes)
+
+
+def contents(node, traffic):
+    """The checksum of each key that the cluster has."""
+    client, keys, held = node.connect(), list(traffic.written), {}
+    for start in range(0, len(keys), PIPELINE):
+        lot = keys[start : start + PIPELINE]
+        found = zip(lot, client.call("MGET", *lot), strict=True)
+        held |= {key: zlib.crc32(value) for key, value in found if value is not None}
+    return held
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--nodes", type=int, nargs="+", choices=[1, 3], default=[1, 3])
+    parser.add_argument("--requests", type=int, default=18_000_000)
+    parser.add_argument("--limit-mib", type=int, default=256)
+    args, goals = parser.parse_args(), Goals()
+    limit = args.limit_mib << 20
+    for count in args.nodes:
+        print(f"nodes: {count}")
+        traffic = Traffic(keys=2 * limit // (VALUE_BYTES_MAX // 2))
+        with cluster(args.piccolo, count, ["--evict=allkeys-lru"]) as nodes:
+            for node in nodes:
+                node.connect().call("CONFIG", "SET", "maxmemory", limit)
+            load(nodes, traffic, args, goals)
+            if count > 1:
+                compare_copies(nodes, traffic, goals)
+    goals.end()
+
+
+if __name__ == "__main__":
+    main()

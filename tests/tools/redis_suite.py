@@ -1,0 +1,157 @@
+#!/usr/bin/env python3
+"""The test suite of Redis 7.0 in its external mode, on the units for what Piccolo has.
+
+Fetches Debian's source package into --folder, with lists of its own, so that apt on this machine
+stays as it is. Needs tclsh. Each unit gets a new node.
+
+A test may fail only for what the guide names: a command under "Not supported", or a
+difference whose words there are quoted below. Any other failure fails this tool, and so does
+a unit that does not come to its end.
+
+  redis_suite.py --piccolo target/release/piccolo [--shards 2] [--verbose] [UNIT ...]
+"""
+
+import argparse
+import collections
+import os
+import re
+import subprocess
+from pathlib import Path
+
+from goals import Goals
+from nodes import cluster
+
+HERE = Path(__file__).resolve().parent
+GUIDE = "".join(
+    (HERE.parents[1] / "docs/guide" / page).read_text() for page in ("commands.md", "clients.md")
+)
+UNSUPPORTED = GUIDE.split("## Not supported")[1].split("Nor are there")[0]
+ABSENT = set(re.findall(r"[A-Z][A-Z_-]+", UNSUPPORTED))
+SOURCE = "deb-src http://deb.debian.org/debian bookworm main"
+VERSION = "7.0.15"
+# The others are about absent commands alone, or start servers of their own.
+UNITS = (
+    *("type/string", "type/incr", "keyspace", "expire", "scan", "multi", "protocol", "quit"),
+    *("other", "info-command", "introspection", "introspection-2", "pause", "slowlog"),
+    *("latency-monitor", "lazyfree", "querybuf"),
+)
+OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
+LEFT_OUT = "-needs:repl -needs:debug -needs:save"
+
+# Words of the guide, and the error that they announce.
+REFUSALS = {
+    "This node. `maxmemory`, `maxmemory-policy`, `requirepass`": (
+        r"CONFIG SET [^']*'(?!(maxmemory|maxmemory-policy|requirepass|slowlog-.*)')"
+    ),
+    "Not inside MULTI": "not allowed inside a transaction",
+    "`OFF` is accepted, anything else refused": "CLIENT TRACKING is not supported",
+    "Refused: uses are not timed": "idle time not tracked",
+    "`COMMAND GETKEYSANDFLAGS`": "unknown subcommand 'getkeysandflags'",
+}
+# Words of the guide, and the names of the tests that expect otherwise.
+DIFFERENCES = {
+    "The settings that Redis has, too": "CONFIG GET (hidden configs|multiple args)",
+    "Empty: nothing is recorded": "LATENCY HISTOGRAM",
+    "Always 0: nothing is recorded": "LATENCY RESET",
+    "memory that is freed later": "FLUSHDB ASYNC can reclaim|lazy free a stream",
+    "scripting: EVAL": "Test scripts are blocked|COMMAND LIST FILTERBY ACLCAT - list all",
+    "ZUNIONSTORE": "COMMAND GETKEYS MORE THAN 256 KEYS",
+    "SRANDMEMBER": "raw protocol response$",
+    "`qbuf` is what waits": "query buffer resized correctly",
+}
+
+
+def fetch(folder):
+    """The unpacked suite, which reads redis_suite.tcl before it begins."""
+    archive = folder / f"redis_{VERSION}.orig.tar.gz"
+    if not archive.exists():
+        (folder / "lists/partial").mkdir(parents=True, exist_ok=True)
+        (folder / "sources.list").write_text(SOURCE + "\n")
+        apt = ["apt-get", "-qq", f"-oDir::Etc::SourceList={folder}/sources.list"]
+        apt += ["-oDir::Etc::SourceParts=-", f"-oDir::State::Lists={folder}/lists"]
+        apt += [f"-oDir::Cache={folder}"]
+        subprocess.run([*apt, "update"], check=True)
+        subprocess.run([*apt, "source", "--download-only", "redis"], cwd=folder, check=True)
+    subprocess.run(["tar", "-xf", archive, f"redis-{VERSION}/tests"], cwd=folder, check=True)
+    tree = folder / f"redis-{VERSION}"
+    helper = tree / "tests/test_helper.tcl"
+    procedures, rest = helper.read_text().split("# parse arguments\n")
+    helper.write_text(f"{procedures}source {{{HERE}/redis_suite.tcl}}\n{rest}")
+    return tree
+
+
+def run(args, tree, unit):
+    """Its events: kind, test, and what was said."""
+    events = tree / f"{unit.replace('/', '-')}.events"
+    events.write_text("")
+    with cluster(args.piccolo, 1, [f"--shards={args.shards}"]) as [node]:
+        command = ["tclsh", "tests/test_helper.tcl", "--single", f"unit/{unit}", *OPTIONS]
+        command += ["--tags", LEFT_OUT, "--host", "127.0.0.1", "--port", str(node.ports["client"])]
+        environment = {**os.environ, "PICCOLO_SUITE_EVENTS": str(events)}
+        with open(events.with_suffix(".log"), "w") as log:
+            subprocess.run(command, cwd=tree, env=environment, stdout=log, stderr=log)
+        if not node.is_ready():
+            raise RuntimeError(f"the node is not ready after {unit}")
+    return [line.split("\t") for line in events.read_text(errors="replace").split("\n") if line]
+
+
+def excuse(test, refusals):
+    """What the guide says of why this test fails, if anything."""
+    for refusal in refusals:
+        unknown = re.match(r"ERR unknown command '(.*?)'", refusal)
+        if unknown and unknown[1].upper() in ABSENT:
+            return f"no {unknown[1].upper()}"
+        for words, pattern in REFUSALS.items():
+            if re.search(pattern, refusal):
+                return words
+    asked = re.match(r"COMMAND GETKEYS (\w+)|(\w+) command is marked", test)
+    if asked and asked[asked.lastindex] in ABSENT:
+        return f"no {asked[asked.lastindex]}"
+    return next((words for words, names in DIFFERENCES.items() if re.match(names, test)), None)
+
+
+def judge(events, verbose):
+    """Counts of each kind of event. A failure is `excused`, or printed and `wrong`."""
+    counts, refusals = collections.Counter(), []
+    for kind, test, said in events:
+        counts[kind] += 1
+        if kind == "done":
+            break
+        if kind == "testing":
+            refusals = []
+        elif kind == "refused":
+            refusals.append(said)
+        elif kind in ("err", "exception"):
+            # One between tests has cut its unit short.
+            why = test and excuse(test, refusals)
+            counts["excused" if why else "wrong"] += 1
+            if not why:
+                print(f"  wrong: {said[:400]}")
+            elif verbose:
+                print(f"  {test}: {why}")
+    return counts
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("units", nargs="*", default=UNITS)
+    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--folder", type=Path, default="target/redis-suite")
+    parser.add_argument("--verbose", action="store_true", help="says why each failure is expected")
+    args, goals, total = parser.parse_args(), Goals(), collections.Counter()
+    if gone := [words for words in (*REFUSALS, *DIFFERENCES) if words not in GUIDE]:
+        raise SystemExit(f"the guide no longer says: {gone}")
+    tree = fetch(args.folder.resolve())
+    summary = "{ok} pass, {excused} fail as documented, {wrong} otherwise, {ignore} left out"
+    for unit in args.units:
+        counts = judge(run(args, tree, unit), args.verbose)
+        cut = "" if counts["done"] else f"; it did not end: see its log in {tree}"
+        goals.holds(f"{unit}: {summary.format_map(counts)}{cut}", not cut and not counts["wrong"])
+        total += counts
+    print(summary.format_map(total))
+    goals.end()
+
+
+if __name__ == "__main__":
+    main()

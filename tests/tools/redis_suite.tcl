@@ -1,0 +1,60 @@
+# Read by the suite of Redis at its start, for redis_suite.py. It changes no test: it notes what the
+# server refuses, and keeps one refusal from failing all the tests after it.
+
+# One line for each event: its kind, the test, and what was said.
+proc note {kind said} {
+    set file [open $::env(PICCOLO_SUITE_EVENTS) a]
+    set flat {\n " " \r " " \t " "}
+    puts $file "$kind\t[string map $flat $::running]\t[string map $flat $said]"
+    close $file
+}
+set ::running ""
+
+# Runs `body` in place of a procedure, which it can call as plain_NAME.
+proc wrap {name arguments body} {
+    rename $name [namespace qualifiers $name]::plain_[namespace tail $name]
+    proc $name $arguments $body
+}
+
+wrap ::redis::redis_read_reply {args} {
+    if {[catch {plain_redis_read_reply {*}$args} reply]} {
+        note refused $reply
+        return -code error $reply
+    }
+    return $reply
+}
+
+wrap send_data_packet {fd status data args} {
+    note $status $data
+    plain_send_data_packet $fd $status $data {*}$args
+}
+
+# Between tests the suite sets things up, such as functions and encodings: those may be refused.
+wrap r {args} {
+    if {[catch {plain_r {*}$args} reply] && $::running ne ""} {
+        return -code error $reply
+    }
+    return $reply
+}
+
+# A test that fails may leave a transaction open, replies unread, a pause or a limit.
+wrap test {name args} {
+    set outer $::running
+    set ::running $name
+    set failed $::num_failed
+    uplevel 1 [list plain_test $name {*}$args]
+    set ::running $outer
+    if {$::num_failed > $failed && [llength $::servers]} {
+        reconnect
+        r client unpause
+        r config set maxmemory 0
+    }
+}
+
+# The suite would try fixed ports, on every address of the machine.
+proc find_available_port {args} {
+    set listener [socket -server {} -myaddr 127.0.0.1 0]
+    set port [lindex [fconfigure $listener -sockname] 2]
+    close $listener
+    return $port
+}
