@@ -58,7 +58,7 @@ pub struct Keyspace<'a> {
 
 impl<'a> Keyspace<'a> {
     /// Opens a slot for one execution. `version` is what its change will get. `changes` takes the
-    /// records if anybody follows.
+    /// records if anybody follows or listens.
     pub fn new(
         table: &'a mut SlotTable,
         hasher: KeyHasher,

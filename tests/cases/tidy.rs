@@ -81,7 +81,7 @@ const PURE: &[&str] = &[
     "engine/src/slot_set.rs",
     "engine/src/node",
     "engine/src/support/",
-    "engine/src/keyspace.rs",
+    "engine/src/keyspace",
 ];
 
 /// What pure code may not name.

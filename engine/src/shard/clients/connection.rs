@@ -53,7 +53,7 @@ impl Connection {
         self.outbox.is_heavy() || self.charge.is_some()
     }
 
-    /// Whether this is a client whose next command is executed as soon as it has come: none waits
+    /// Whether its next command is executed as soon as it has come: none waits
     /// for an answer, and the replies are read.
     pub(super) fn is_listened_to(&self) -> bool {
         self.session.pause == Pause::No && !self.outbox.is_full()

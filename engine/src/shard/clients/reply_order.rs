@@ -43,7 +43,7 @@ pub(crate) struct ReplyOrder {
     bulk_slots: Vec<Slot>,
     /// Bytes that a reply not yet known is taken to have: the longest of late.
     reply_bytes: usize,
-    /// The state of routes when `pending` was last empty: while it is the same, a command can
+    /// The state of routes when the first of them was asked: while it is the same, a command can
     /// overtake another of its slot only if one of the two goes by a bulk link.
     pub(crate) routes_seen: u64,
 }

@@ -178,9 +178,6 @@ impl Session {
         self.name.clear();
         self.resp3 = false;
         self.authenticated = false;
-        if self.reply_mode == ReplyMode::Off {
-            self.reply_mode = ReplyMode::On;
-        }
         self.transaction = None;
         self.watched = WatchList::default();
     }

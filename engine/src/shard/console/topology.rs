@@ -1,5 +1,4 @@
 //! Replies that tell which node leads which slots.
-
 //!
 //! Clients ask in storms, for instance when a node has gone: replies are kept, encoded, until a
 //! route or a member changes.

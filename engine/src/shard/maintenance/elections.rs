@@ -45,7 +45,7 @@ impl Elections {
     pub(crate) fn hold(&mut self, slots: &mut Slots, around: &mut Around) {
         let (now, crowded) = (around.context.now.moment, around.peers.crowded());
         let held_up = |slot: Slot| {
-            let group = slots.seats[slots.place(slot)].group.as_ref();
+            let group = slots.group(slot);
             group.is_some_and(|group| crowded.iter().any(|node| group.config().has_voter(*node)))
         };
         let is_due = |(slot, (at, _)): &(&Slot, &(Moment, u32))| {

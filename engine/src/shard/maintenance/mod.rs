@@ -166,14 +166,14 @@ impl Maintenance {
     fn repeat(&mut self, slots: &mut Slots, around: &mut Around) {
         let now = around.context.now.moment;
         self.take_events(slots, around);
-        if self.repeats.begins() {
+        if self.repeats.rests() {
             self.moves.queue.retry(&mut slots.marks.wishes, now);
         }
         self.repeats.go_on(slots, around, |slots, around, slot| {
             self.vacancies.note_loss(slots, &around.context, slots.place(slot));
             self.moves.note_stray(slots, around, slot);
         });
-        if self.repeats.begins() {
+        if self.repeats.rests() {
             self.vacancies.go_on_alone(slots, around, &mut self.losses);
             self.vacancies.claim(slots, around, &self.slot_count.missing, &mut self.losses);
             for warning in self.losses.due(around.context.index, now) {

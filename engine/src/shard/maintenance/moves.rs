@@ -261,7 +261,7 @@ impl Moves {
         next
     }
 
-    /// When moves next have work, or the repetitions that `resume` then.
+    /// When moves next have work, or repetitions, which have at `resume`.
     pub(crate) fn deadline(&self, slots: &Slots, context: &Context, resume: Moment) -> Moment {
         let now = context.now.moment;
         if !self.under_way.is_empty() {
@@ -286,7 +286,7 @@ impl Moves {
 /// there are nodes for, or this node goes and takes along what it still holds.
 fn is_urgent(slots: &Slots, around: &Around, slot: Slot) -> bool {
     let is_here = |node| around.presence(node) == Presence::Here;
-    let group = slots.seats[slots.place(slot)].group.as_ref();
+    let group = slots.group(slot);
     let copies = group.map_or(0, |group| group.copies(&is_here));
     around.context.wish.leaving || copies < around.context.wish.placement.owners(slot).len()
 }

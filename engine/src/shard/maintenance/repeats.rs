@@ -40,7 +40,7 @@ impl Repeats {
     }
 
     /// Whether no round is under way.
-    pub(super) fn begins(&self) -> bool {
+    pub(super) fn rests(&self) -> bool {
         self.next.is_none()
     }
 
@@ -51,7 +51,7 @@ impl Repeats {
         around: &mut Around,
         mut look: impl FnMut(&mut Slots, &Around, Slot),
     ) {
-        if self.begins() {
+        if self.rests() {
             (self.next, self.crowded) = (Some(0), around.peers.crowded());
         }
         around.peers.silence.crowded = std::mem::take(&mut self.crowded);

@@ -84,7 +84,7 @@ impl Vacancies {
     /// Whether none of those who are left holds more of a slot than this node. What only the others
     /// had is gone anyway.
     fn holds_most(&mut self, slots: &mut Slots, around: &mut Around, slot: Slot) -> bool {
-        let Some(group) = &slots.seats[slots.place(slot)].group else { return false };
+        let Some(group) = slots.group(slot) else { return false };
         let (last, Config { voters, learners, .. }) = (group.last(), group.config());
         let leader = group.leader();
         // A learner may have had everything when the last voter went.
@@ -175,7 +175,7 @@ impl Vacancies {
     pub(crate) fn hear(&mut self, slots: &Slots, from: NodeId, message: &SlotMessage) {
         let SlotMessage { slot, era, ref body, .. } = *message;
         let Body::Ack { last, member, .. } = *body else { return };
-        let group = slots.seats[slots.place(slot)].group.as_ref();
+        let group = slots.group(slot);
         if let Some(said) = self.survivors.get_mut(&slot) {
             // What is held of an earlier era is void.
             let counts = member && group.is_some_and(|group| group.era() <= era);
@@ -239,7 +239,7 @@ fn vacant_for(slots: &Slots, around: &Around, slot: Slot) -> Option<Duration> {
     // A replica without a vote cannot go on by itself.
     let voteless = |group: &Group| !group.is_leader() && !group.has_vote();
     let mine = around.context.wish.placement.primary(slot) == Some(around.context.me)
-        && slots.seats[slots.place(slot)].group.as_deref().is_none_or(voteless);
+        && slots.group(slot).is_none_or(voteless);
     match slots.routes.get(slot).leader {
         leader if !mine || leader == around.context.me => None,
         leader if never_returns(&around.context, leader) => Some(VACANT),

@@ -44,7 +44,7 @@ pub(crate) struct Peers {
     replied: Vec<StreamKey>,
     /// Links of peers for which more of a long reply may be due.
     parts_due: Vec<StreamKey>,
-    /// For slots and clients, which take it before anything else happens.
+    /// For slots and clients, until the shard passes it up.
     pub(crate) news: VecDeque<LinkNews>,
 }
 

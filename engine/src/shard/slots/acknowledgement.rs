@@ -1,6 +1,5 @@
 //! When a write is acknowledged: its reply waits at a gate until what it depends on is committed.
 //! So does that of a read which has seen such a write.
-
 //!
 //! Almost every write waits for a moment, each in another slot. So all slots of a shard share one
 //! piece of memory, which stays in the processor's caches, and each holds only where its own

@@ -13,7 +13,7 @@ pub(crate) struct Marks {
     pub(crate) wishes: SlotSet,
     /// The replica here has changed, or who leads: they are to be counted anew.
     pub(crate) changed: SlotSet,
-    /// In order, and taken before anything else happens.
+    /// In order, until the shard passes them up.
     pub(crate) events: Vec<(Slot, Event)>,
 }
 

@@ -1,6 +1,5 @@
 //! The short way of a command: executed at once, its reply written straight to its client. It is
 //! *plain* where its slot is led, nothing is waited for, and no other node has to hear.
-
 //!
 //! A client's keys lie in all shards of its node. Asking another one costs many times what a plain
 //! command does: it is copied, numbered, answered and sorted in again, and a thread may have to be

@@ -120,7 +120,7 @@ mod tests {
             // Neither is a command a reply.
             let mut body = Vec::new();
             write_command(&reply, &Op::Append(&reply), b"", &mut body);
-            prop_assert!(matches!(answer(AnswerKind::Entry, &body), Answer::Unknown(_)));
+            prop_assert!(matches!(answer(Entry, &body), Answer::Unknown(_)));
         }
     }
 }
