@@ -50,6 +50,16 @@ impl Around {
         self.answer(asker, Answer::Outcome(Outcome::Done(reply)));
     }
 
+    /// Answers with a reply that is too long to be copied without need.
+    #[cold]
+    pub(crate) fn reply_long(&mut self, asker: Asker, reply: Vec<u8>) {
+        if asker.is_remote() {
+            self.reply(asker, &reply);
+        } else {
+            self.mesh.answers_for(asker.shard).push_long(asker.address, reply);
+        }
+    }
+
     /// Answers that work is not done, and why.
     #[cold]
     pub(crate) fn refuse(&mut self, asker: Asker, error: ClusterError) {

@@ -114,7 +114,7 @@ impl Shard {
     pub fn deadline(&self) -> Moment {
         let Around { context, peers, .. } = &self.around;
         let now = context.now.moment;
-        let own = if peers.goes_on() { now } else { self.tended + TEND };
+        let own = if peers.goes_on() || self.slots.goes_on() { now } else { self.tended + TEND };
         own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
     }
 
@@ -136,7 +136,7 @@ impl Shard {
                 // The batch is full: execute it, then read on.
                 self.run_batch(&mut batch, siblings);
                 taken += read;
-                if taken >= TURN_COMMANDS {
+                if taken >= TURN_COMMANDS || self.clients.connections.yields(key) {
                     self.clients.connections.mark_ready(key);
                     break;
                 }
@@ -188,7 +188,7 @@ impl Shard {
                 done += clients.run_while_plain(slots, around, key, rest, spans, siblings);
             }
             let Some(item) = items.get(done) else { break };
-            let waits = !self.run_odd(key, item, spans);
+            let waits = self.clients.connections.yields(key) || !self.run_odd(key, item, spans);
             done += usize::from(!waits);
             if waits || self.clients.is_paused(key) {
                 // It may have begun to read what is not executed now.

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     use crate::shard::stream::StreamKey;
-    use crate::shard::testing::{connect, leader};
+    use crate::shard::testing::{connect, exchange, leader, lookups, pair};
     use crate::shard::{Shard, task};
 
     fn shard() -> Shard {
@@ -298,5 +298,48 @@ mod tests {
         assert!(
             say(&mut shard, client, &[&few[..10], &few[30..]].concat()).starts_with(b"*10\r\n")
         );
+    }
+
+    /// Each asks for 100 MB, of both shards, and the budget sees replies only once they are made.
+    #[test]
+    fn however_a_crowd_asks_a_turn_makes_few_long_replies() {
+        let keys: Vec<String> = (0..1000).map(|number| format!("long:{}", number % 50)).collect();
+        let gets = format!("GET {}\r\n", keys.join("\r\nGET "));
+        for asked in
+            [format!("MGET {}\r\n", keys.join(" ")), format!("MULTI\r\n{gets}EXEC\r\n"), gets]
+        {
+            let mut shards = pair(Now::default());
+            shards[0].clients.connections.budget.bytes_given = Some(4 << 20);
+            let [writer, crowd @ ..] = [(); 9].map(|()| connect(&mut shards[0]));
+            for key in &keys[..50] {
+                say(&mut shards[0], writer, &[b"SET", key.as_bytes(), &vec![b'x'; 100_000]]);
+                exchange(&mut shards);
+            }
+            for client in crowd {
+                shards[0].received(client, asked.as_bytes());
+            }
+            for _ in 0..20 {
+                let before = shards.each_ref().map(lookups);
+                exchange(&mut shards);
+                let read = [0, 1].map(|shard| lookups(&shards[shard]) - before[shard]);
+                assert!(read.iter().all(|values| *values < 400), "{read:?} of {}", &asked[..5]);
+            }
+            assert!(shards[0].around.context.counters.cut_off > 0);
+        }
+    }
+
+    #[test]
+    fn who_sends_faster_than_it_is_served_is_not_read_without_end() {
+        let mut shard = shard();
+        let client = connect(&mut shard);
+        let pings = task::command(&[b"PING"]).repeat(4000);
+        for _ in 0..60 {
+            if shard.wants(client) > 0 {
+                shard.received(client, &pings);
+            }
+            shard.turn();
+        }
+        let unread = shard.clients.connections.get(client).unwrap().inbox.len();
+        assert!(unread < (1 << 20) + pings.len(), "{unread} bytes");
     }
 }

@@ -18,6 +18,9 @@ use crate::shard::task::Transaction;
 /// commands needs.
 const CLIENT_BYTES_KEPT: usize = 8 << 10;
 
+/// Bytes of replies to one connection in one turn, about, so that others get theirs.
+const TURN_REPLY_BYTES: usize = 2 << 20;
+
 /// One connection of a client.
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -29,6 +32,8 @@ pub(crate) struct Connection {
     pub(crate) charge: Option<Charge>,
     /// Bytes of answers from which its next reply is put together.
     pub(crate) gathered_bytes: usize,
+    /// Bytes in its outbox beyond which it has had its part of this turn.
+    pub(super) turn_end: usize,
     /// Since when its replies wait for those behind them.
     pub(crate) corked: Option<Moment>,
     /// In the shard's list of connections to look at.
@@ -133,6 +138,7 @@ impl Connections {
             session: Box::new(session),
             charge: None,
             gathered_bytes: 0,
+            turn_end: 0,
             corked: None,
             ready: false,
             closing: false,
@@ -168,6 +174,15 @@ impl Connections {
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.streams.iter_mut()
+    }
+
+    /// Whether a connection has had its part of this turn; then it goes on in the next.
+    pub(crate) fn yields(&mut self, key: StreamKey) -> bool {
+        let yields = self.get(key).is_some_and(|one| one.outbox.bytes.len() > one.turn_end);
+        if yields {
+            self.mark_ready(key);
+        }
+        yields
     }
 
     /// Whether it is up to the client of this connection that its command goes on.
@@ -243,6 +258,7 @@ impl Connections {
     pub(crate) fn pop_ready(&mut self) -> Option<&mut Connection> {
         let stream = self.streams.get_mut(self.ready.pop_front()?)?;
         stream.ready = false;
+        stream.turn_end = stream.outbox.bytes.len() + TURN_REPLY_BYTES;
         Some(stream)
     }
 }

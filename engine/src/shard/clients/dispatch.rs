@@ -63,7 +63,7 @@ impl Clients {
         siblings: &mut dyn Siblings,
     ) -> usize {
         let Some(stream) = self.connections.get_mut(key) else { return items.len() };
-        let Connection { inbox, outbox, session, .. } = stream;
+        let Connection { inbox, outbox, session, turn_end, .. } = stream;
         if !session.is_open() {
             return 0;
         }
@@ -71,7 +71,7 @@ impl Clients {
         let (Around { context, lender, .. }, mut done) = (around, 0);
         for item in items {
             let (Some(keyed), Ok(command)) = (item.keyed, &item.command) else { break };
-            if outbox.is_full() {
+            if outbox.bytes.len() > *turn_end || outbox.is_full() {
                 break;
             }
             let args = Args::new(unread, item.spans_of(spans))

@@ -109,7 +109,8 @@ impl Clients {
             return usize::MAX;
         }
         let wanted = stream.inbox.wanted();
-        let waits = stream.inbox.len() >= INPUT_BYTES_WAITING_MAX && !stream.is_listened_to();
+        let waits = stream.inbox.len() >= INPUT_BYTES_WAITING_MAX
+            && (stream.ready || !stream.is_listened_to());
         if waits || stream.inbox.is_long() && !self.has_room_for(context, key) { 0 } else { wanted }
     }
 

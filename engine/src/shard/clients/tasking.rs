@@ -70,6 +70,11 @@ impl Clients {
         }
         let asks = task.poll();
         let (rests, done) = (task.rests(), task.done());
+        if !task.gathers()
+            && let Some(stream) = self.connections.get_mut(key)
+        {
+            stream.gathered_bytes = 0;
+        }
         if rests {
             self.tasks.resting.push((key, ticket, None));
         }

@@ -43,9 +43,10 @@ impl Tasks {
     /// Keeps what a client that is gone has begun to write.
     pub(super) fn adopt(&mut self, key: StreamKey, replies: &mut ReplyOrder) {
         for (ticket, state) in replies.take_pending() {
-            if let State::Task(task) = state
+            if let State::Task(mut task) = state
                 && task.writes()
             {
+                task.lose_client();
                 self.orphans.insert((key, ticket), task);
             }
         }

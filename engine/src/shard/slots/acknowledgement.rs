@@ -10,6 +10,7 @@ use piccolo_schema::ids::{Term, Version};
 use slab::Slab;
 use smallvec::SmallVec;
 
+use crate::shard::around::Around;
 use crate::shard::context::settings::Acks;
 use crate::shard::mesh::work::Asker;
 
@@ -76,6 +77,22 @@ impl Gates {
             _ => queue.first = number,
         }
         queue.last = number;
+    }
+
+    /// Lets the replies go that wait for nothing beyond `committed`.
+    pub(super) fn acknowledge(
+        &mut self,
+        around: &mut Around,
+        queue: &mut Gated,
+        committed: Version,
+    ) {
+        while let Some((asker, reply)) = self.open(queue, committed) {
+            if reply.spilled() {
+                around.reply_long(asker, reply.into_vec());
+            } else {
+                around.reply(asker, &reply);
+            }
+        }
     }
 
     /// The next reply that waits for nothing beyond `committed`.

@@ -152,9 +152,7 @@ impl Slots {
     fn acknowledge(&mut self, around: &mut Around, place: usize) {
         let group = self.seats[place].group.as_ref();
         let Some(committed) = group.map(|group| group.committed()) else { return };
-        while let Some((asker, reply)) = self.gates.open(&mut self.seats[place].gated, committed) {
-            around.reply(asker, &reply);
-        }
+        self.gates.acknowledge(around, &mut self.seats[place].gated, committed);
     }
 
     /// A snapshot that will never be whole is given back.

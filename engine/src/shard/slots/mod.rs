@@ -5,6 +5,7 @@
 //! to know is [marked](Marks).
 
 mod acknowledgement;
+mod allowance;
 pub(crate) mod change_feed;
 mod changing;
 mod effects;
@@ -32,6 +33,7 @@ use crate::shard::context::Context;
 use crate::slot_set::SlotSet;
 use crate::store::SlotTable;
 use acknowledgement::Gates;
+use allowance::Allowance;
 use change_feed::ChangeFeed;
 use eviction::Eviction;
 use marks::Marks;
@@ -58,6 +60,7 @@ pub(crate) struct Slots {
     gates: Gates,
     /// Slots in which work waits.
     busy: SlotSet,
+    allowance: Allowance,
     /// Where replicas stood that this node had and was told to drop: what was forgotten with them
     /// must not be undone by a later replica.
     dropped: BTreeMap<Slot, (Era, Term)>,
@@ -86,6 +89,7 @@ impl Slots {
             marks,
             gates: Gates::default(),
             busy: SlotSet::default(),
+            allowance: Allowance::default(),
             dropped: BTreeMap::new(),
             resting: BTreeMap::new(),
             graves: Vec::new(),

@@ -32,7 +32,7 @@ pub(crate) struct Seat {
 pub(crate) struct Moving {
     /// A snapshot being built.
     pub(crate) aside: SlotTable,
-    /// Work that waits until it is known who serves.
+    /// Work that waits until it is known who serves, or for the next turn.
     held: VecDeque<Held>,
     held_bytes: usize,
     /// Per asker, the round of bounces below which its requests are bounced still.
@@ -167,18 +167,16 @@ impl Seat {
     /// Takes out work whose asker has given it up. It lies at the front: all have the same time,
     /// but for the largest.
     pub(super) fn take_late(&mut self, now: Moment) -> Option<Held> {
+        self.moving.as_ref()?.held.front().filter(|held| held.is_late(now))?;
+        self.take_held()
+    }
+
+    /// Takes out the work that has waited longest.
+    pub(super) fn take_held(&mut self) -> Option<Held> {
         let moving = self.moving.as_mut()?;
-        moving.held.front().filter(|held| held.is_late(now))?;
         let held = moving.held.pop_front()?;
         moving.held_bytes -= held.body.len();
         Some(held)
-    }
-
-    pub(super) fn take_held(&mut self) -> VecDeque<Held> {
-        self.moving.as_mut().map_or_else(VecDeque::new, |moving| {
-            moving.held_bytes = 0;
-            std::mem::take(&mut moving.held)
-        })
     }
 
     /// Forgets fences that nothing can be behind any more: what was sent before them has been

@@ -28,14 +28,21 @@ impl Slots {
         if seat.fenced(work.head.source, work.head.fence) {
             return self.bounce(around, place, work, asker);
         }
-        let free = !seat.has_held();
-        if self.may_serve(&around.context, place) && free {
+        let free = !seat.has_held() && !self.allowance.is_used_up();
+        let serves = self.may_serve(&around.context, place);
+        if serves && free {
             self.execute(around, place, work, asker);
         } else if self.seats[place].takes() {
             self.busy.insert(work.head.slot);
-            if !self.seats[place].hold(work, asker) {
-                around.refuse(asker, ClusterError::Busy);
+            if self.seats[place].hold(work, asker) {
+                return;
             }
+            if !serves {
+                return around.refuse(asker, ClusterError::Busy);
+            }
+            // Nothing is refused only to keep a turn short.
+            while self.take_up(around, place, true) {}
+            self.execute(around, place, work, asker);
         } else {
             self.bounce(around, place, work, asker);
         }
@@ -81,11 +88,11 @@ impl Slots {
             if reply.len() > BODY_BYTES_MAX && asker.is_remote() {
                 reply = too_long::shortened(kind, &reply, resp3);
             }
+            self.allowance.spend(reply.len());
             if let Some(version) = awaited {
                 self.gates.close(&mut self.seats[place].gated, version, asker, &reply);
-            } else if reply.len() > SCRATCH_BYTES_KEPT && !asker.is_remote() {
-                let answers = around.mesh.answers_for(asker.shard);
-                answers.push_long(asker.address, std::mem::take(&mut reply));
+            } else if reply.len() > SCRATCH_BYTES_KEPT {
+                around.reply_long(asker, std::mem::take(&mut reply));
             } else {
                 around.reply(asker, &reply);
             }
@@ -129,12 +136,33 @@ impl Slots {
         awaited
     }
 
-    /// Carries on what waited in slots whose state has changed.
+    /// Carries on what waited in slots whose state has changed, or for another turn.
     #[inline]
     pub(crate) fn tend_busy(&mut self, around: &mut Around) {
+        self.allowance.renew();
         if !self.busy.is_empty() {
-            self.busy.take().into_iter().for_each(|slot| self.carry_on(around, slot));
+            self.carry_all_on(around);
         }
+    }
+
+    /// Whether work may wait for nothing but the next turn.
+    pub(crate) fn goes_on(&self) -> bool {
+        !self.busy.is_empty() && (self.allowance.ended_at.is_some() || self.allowance.is_used_up())
+    }
+
+    fn carry_all_on(&mut self, around: &mut Around) {
+        let (mut busy, ended_at) = (self.busy.take(), self.allowance.ended_at.take());
+        let first = busy.partition_point(|slot| Some(*slot) <= ended_at);
+        busy.rotate_left(first);
+        for slot in busy {
+            if self.allowance.is_used_up() {
+                self.busy.insert(slot);
+            } else {
+                self.carry_on(around, slot);
+                self.allowance.ended_at = self.allowance.is_used_up().then_some(slot);
+            }
+        }
+        self.allowance.renew();
     }
 
     fn carry_on(&mut self, around: &mut Around, slot: Slot) {
@@ -147,16 +175,25 @@ impl Slots {
             }
             return;
         }
-        for held in self.seats[place].take_held() {
-            if held.is_late(around.context.now.moment) {
-                around.refuse(held.asker, ClusterError::NotServed(slot));
-            } else if serves {
-                self.execute(around, place, &held.work(), held.asker);
-            } else {
-                self.bounce(around, place, &held.work(), held.asker);
+        while self.take_up(around, place, serves) {
+            if self.allowance.is_used_up() {
+                return self.busy.insert(slot);
             }
         }
         self.seats[place].calm();
+    }
+
+    /// Executes the first work that waits in a slot, or bounces it. Returns whether there was any.
+    fn take_up(&mut self, around: &mut Around, place: usize, serves: bool) -> bool {
+        let Some(held) = self.seats[place].take_held() else { return false };
+        if held.is_late(around.context.now.moment) {
+            around.refuse(held.asker, ClusterError::NotServed(self.slot_at(place)));
+        } else if serves {
+            self.execute(around, place, &held.work(), held.asker);
+        } else {
+            self.bounce(around, place, &held.work(), held.asker);
+        }
+        true
     }
 }
 

@@ -81,6 +81,8 @@ pub(crate) struct Exec {
     /// Slots and commands on several slots, each of which is executed or refused by itself.
     parts: usize,
     aborted: bool,
+    /// Its client is gone: no reply is kept.
+    is_unheard: bool,
     error: Option<Vec<u8>>,
     resp3: bool,
 }
@@ -133,8 +135,25 @@ impl Exec {
             replies,
             parts,
             aborted: false,
+            is_unheard: false,
             error: None,
             resp3,
+        }
+    }
+
+    pub(super) fn writes(&self) -> bool {
+        self.queue.iter().any(|queued| queued.command.is_write())
+    }
+
+    /// Nobody will hear its reply: it keeps none, and leaves out what only reads several slots.
+    pub(super) fn lose_client(&mut self) {
+        self.is_unheard = true;
+        self.replies.fill(Vec::new());
+        self.steps.retain(
+            |step| !matches!(step, Step::Whole(place, _) if !self.queue[*place].command.is_write()),
+        );
+        if let Some(split) = self.running_split() {
+            split.keep_no_values();
         }
     }
 
@@ -233,7 +252,7 @@ impl Exec {
                 } else if is_error(answer) {
                     self.error.get_or_insert_with(|| answer.to_vec());
                 } else if let Some(items) = value::array_items(answer) {
-                    for (place, item) in places.iter().zip(items) {
+                    for (place, item) in places.iter().zip(items).filter(|_| !self.is_unheard) {
                         self.replies[*place] = item.to_vec();
                     }
                 } else {

@@ -77,9 +77,21 @@ impl Task {
         match self {
             Self::Split(split) => split.writes(),
             Self::Sweep(sweep) => sweep.writes(),
-            Self::Exec(_) => true,
+            Self::Exec(exec) => exec.writes(),
             Self::Watch(_) | Self::Shards(_) | Self::One(_) => false,
         }
+    }
+
+    /// Nobody will hear its reply.
+    pub(crate) fn lose_client(&mut self) {
+        if let Self::Exec(exec) = self {
+            exec.lose_client();
+        }
+    }
+
+    /// Whether it keeps the answers that it has taken in.
+    pub(crate) fn gathers(&self) -> bool {
+        !matches!(self, Self::Split(split) if split.is_too_long())
     }
 
     /// Takes in an answer.

@@ -99,6 +99,15 @@ impl Split {
         self.command.is_write()
     }
 
+    pub(super) fn keep_no_values(&mut self) {
+        self.values.bytes_max = 0;
+    }
+
+    /// Whether its values are too long to be told, and were given back.
+    pub(super) fn is_too_long(&self) -> bool {
+        self.values.bytes > self.values.bytes_max
+    }
+
     /// Another turn has begun.
     pub(super) fn begin_turn(&mut self) {
         (self.left, self.rests) = (TURN_KEYS, false);
@@ -184,7 +193,7 @@ impl Split {
 
     fn take_values(&mut self, part: u32, answer: &[u8]) {
         self.values.bytes += answer.len();
-        if self.values.bytes > self.values.bytes_max {
+        if self.is_too_long() {
             let mut error = Vec::new();
             Reply::new(&mut error, false).too_long(self.values.bytes_max);
             self.error.get_or_insert(error);
