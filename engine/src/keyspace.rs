@@ -259,6 +259,10 @@ impl<'a> Keyspace<'a> {
             Some(value) => self.table.put_shared(key.hash, entry, value),
             None => self.table.put(key.hash, entry),
         };
+        // The hand goes far to make room for it, and must not take it for that.
+        if self.policy.counts_uses() {
+            self.count_use(key);
+        }
     }
 
     /// Writes an entry, with the metadata of the live one under `key` if there is one.

@@ -131,7 +131,9 @@ impl Node {
         let seen = 2 * live > all || (2 * live == all && lowest_is_live == Some(true));
         let majority = self.majority.counts(now, seen);
         gone.extend(&over);
-        let others = || self.reports().filter(|(node, _)| *node != me);
+        // What the dead said last is not so when they come back.
+        let lives = |id| nodes.iter().any(|node| node.id == id && node.state.is_live());
+        let others = || self.reports().filter(|(node, _)| *node != me && lives(*node));
         let full = others().filter_map(|(node, report)| {
             let was_full = self.members.full.contains_key(&node);
             percent_if_full(report, was_full).map(|percent| (node, percent))

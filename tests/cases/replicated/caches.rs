@@ -22,6 +22,18 @@ fn say(world: &mut World, host: usize, commands: impl IntoIterator<Item = Vec<u8
     world.stir(client, 0);
 }
 
+fn three(seed: u64) -> World {
+    let mut world = World::with_copies(seed, &[1; 3], 3);
+    begin_all(&mut world, 3);
+    world.settle(60 * SECOND);
+    world
+}
+
+fn limit(world: &mut World, host: usize, policy: &str) {
+    let words = ["CONFIG", "SET", "maxmemory", &LIMIT.to_string(), "maxmemory-policy", policy];
+    say(world, host, [command(&words.map(str::as_bytes))]);
+}
+
 /// Twice as much as there is room for, of keys that nobody has written.
 fn write(world: &mut World, hosts: &[usize], run: usize) {
     for host in hosts {
@@ -42,19 +54,8 @@ fn held(world: &mut World) -> Vec<u64> {
 fn full_copies_are_the_same_and_below_their_limit_whoever_crashes() {
     let name = "full_copies_are_the_same_and_below_their_limit_whoever_crashes";
     for_seeds(name, 0..1, |seed| {
-        let mut world = World::with_copies(seed, &[1; 3], 3);
-        begin_all(&mut world, 3);
-        world.settle(60 * SECOND);
-        let limit = LIMIT.to_string();
-        let cache = [
-            &b"CONFIG"[..],
-            b"SET",
-            b"maxmemory",
-            limit.as_bytes(),
-            b"maxmemory-policy",
-            b"allkeys-lru",
-        ];
-        (0..3).for_each(|host| say(&mut world, host, [command(&cache)]));
+        let mut world = three(seed);
+        (0..3).for_each(|host| limit(&mut world, host, "allkeys-lru"));
         write(&mut world, &[0, 1, 2], 0);
         world.run(SECOND);
         world.quiet_clients();
@@ -65,7 +66,7 @@ fn full_copies_are_the_same_and_below_their_limit_whoever_crashes() {
         world.quiet_clients();
         world.start(2, &Begin::Join(vec![0, 1]));
         world.run(2 * SECOND);
-        say(&mut world, 2, [command(&cache)]);
+        limit(&mut world, 2, "allkeys-lru");
         world.settle(60 * SECOND);
         let held = held(&mut world);
         let fits = |bytes: &u64| (LIMIT / 10 * 8..LIMIT / 10 * 11).contains(bytes);
@@ -75,6 +76,41 @@ fn full_copies_are_the_same_and_below_their_limit_whoever_crashes() {
             let held = [0, 1, 2].map(held);
             assert!(held[1] == held[0] && held[2] == held[0], "{slot}: {held:?}");
         }
+        assert!(world.history.errors.is_empty(), "{}", world.describe());
+    });
+}
+
+/// First all keys share a hashtag, and then nobody wants them any more.
+#[test]
+fn no_leader_keeps_its_part_of_a_full_cache_for_ever() {
+    for_seeds("no_leader_keeps_its_part_of_a_full_cache_for_ever", 0..1, |seed| {
+        let mut world = three(seed);
+        (0..3).for_each(|host| limit(&mut world, host, "allkeys-lru"));
+        let set = |key: String| command(&[b"SET", key.as_bytes(), &[b'v'; 5000]]);
+        say(&mut world, 0, (0..1000).map(|number| set(format!("{{one}}{number}"))));
+        for round in 0..100 {
+            world.quiet_clients();
+            world.run(SECOND / 4);
+            say(&mut world, 0, (0..40).map(|number| set(format!("{round}:{number}"))));
+        }
+        let led = [0, 1, 2].map(|host| world.life(host).shared[0].keys.get());
+        assert!(led.iter().all(|keys| 2 * keys < led.iter().sum()), "{led:?}");
+    });
+}
+
+#[test]
+fn a_node_that_died_full_has_nothing_refused() {
+    for_seeds("a_node_that_died_full_has_nothing_refused", 0..1, |seed| {
+        let mut world = three(seed);
+        write(&mut world, &[0], 0);
+        world.quiet_clients();
+        limit(&mut world, 2, "noeviction");
+        world.run(2 * SECOND);
+        world.checkers.slow = true;
+        world.kill(2);
+        world.run(12 * SECOND);
+        write(&mut world, &[0], 1);
+        world.quiet_clients();
         assert!(world.history.errors.is_empty(), "{}", world.describe());
     });
 }

@@ -13,7 +13,6 @@ use super::budget::QUEUE_OUT_OF_MEMORY;
 use super::connection::Connection;
 use super::redirect::{CROSS_SLOT, misplaced_command};
 use super::sweeps::{sweep_kind, swept_slots};
-use crate::command::run::OUT_OF_MEMORY;
 use crate::command::spec::Flags;
 use crate::command::{Command, Place, SessionCommand};
 use crate::measures::calls::{CallResult, OTHER};
@@ -212,10 +211,10 @@ impl Clients {
                 let ask = Ask { part: 0, slot, kind, write, body: Cow::Borrowed(body) };
                 self.ask_in_order(slots, around, key, ask)
             }
-            (Place::Split(..), None) if slots.lacks_room_for(context, command, None, args) => {
-                return self.deny(key, OUT_OF_MEMORY);
-            }
             (Place::Split(_, merge), None) => {
+                if let Some(text) = slots.refusal_ahead(context, command, None, args) {
+                    return self.deny(key, text);
+                }
                 let bytes_max = self.connections.budget.bytes_max();
                 let split = || Split::new(command, merge, args, &around.lender, bytes_max);
                 self.begin_task(&mut around.context, key, || Task::Split(split()))
@@ -237,7 +236,7 @@ impl Clients {
         let door = session.door;
         let bytes = session.transaction.as_ref().map_or(0, |queued| queued.bytes) + body.len();
         let crowded = !self.connections.budget.takes(bytes - body.len(), body.len());
-        let short = slots.lacks_room_for(context, command, slot, args);
+        let short = slots.refusal_ahead(context, command, slot, args);
         let refusal = match command.place {
             _ if bytes > TRANSACTION_BYTES_MAX => {
                 Some("ERR transaction of more than 64 MiB".to_owned())
@@ -246,7 +245,7 @@ impl Clients {
                 Some("ERR Command not allowed inside a transaction".to_owned())
             }
             _ if crowded => Some(QUEUE_OUT_OF_MEMORY.to_owned()),
-            _ if short => Some(OUT_OF_MEMORY.to_owned()),
+            _ if short.is_some() => short.map(str::to_owned),
             _ => misplaced_command(slots, context, door, slot, command, args),
         };
         let session = self.connections.session(key);

@@ -214,6 +214,11 @@ impl Moves {
         cursor: u64,
         urgent: bool,
     ) {
+        let Context { members, memory, .. } = &around.context;
+        if members.is_full(node) && memory.policy.evicts() && !memory.policy.is_volatile() {
+            // Room is being made there, and more slowly than slots would come.
+            return;
+        }
         let (now, mut from) = (around.context.now.moment, Some(cursor));
         while let Some(cursor) =
             from.filter(|_| self.bytes_left > 0 && around.peers.has_bulk_room(node))

@@ -83,14 +83,18 @@ impl Eviction {
         }
     }
 
-    /// Whether more is held than the limit allows for by far, and that is not for a limit that was
-    /// lowered.
+    /// Whether more is held than the limit allows for by far.
     pub(super) fn is_far_above(&mut self, context: &Context) -> bool {
+        self.excess(context) > context.memory.shard_bytes_max / MARGIN
+    }
+
+    /// Bytes held above the limit, but for those that are so since it was lowered.
+    pub(super) fn excess(&mut self, context: &Context) -> usize {
         let bytes = context.counters.tally.bytes();
         let crest = self.crest.map_or(bytes, |crest| crest.min(bytes));
         let crest = crest.max(context.memory.shard_bytes_max);
         self.crest = Some(crest);
-        bytes - crest > context.memory.shard_bytes_max / MARGIN
+        bytes.saturating_sub(crest)
     }
 
     /// Bytes that slots led here have too many.
@@ -111,6 +115,9 @@ impl Eviction {
         if bytes > context.memory.shard_bytes_max && due {
             let part = (bytes - mark) as u128 * led / all.max(1);
             self.lower_brim(grown, part as usize);
+            self.share_due = context.now.moment + SHARED_OUT;
+        } else if due && led < all && bytes > mark && has_more_than_its_share(context) {
+            self.lower_brim(grown, context.memory.shard_bytes_max / MARGIN);
             self.share_due = context.now.moment + SHARED_OUT;
         }
         self.brim.map_or(0, |brim| above(grown, brim))
@@ -209,6 +216,13 @@ impl Eviction {
 /// Bytes that have come since the count was at `brim`.
 fn above(grown: usize, brim: usize) -> usize {
     usize::try_from(grown.wrapping_sub(brim).cast_signed()).unwrap_or(0)
+}
+
+/// Whether slots led here have a quarter more entries than the average of all that are held. Their
+/// leader frees a little for whoever is written to, or it would keep its part of a cache for ever.
+fn has_more_than_its_share(context: &Context) -> bool {
+    let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
+    4 * tally.led() * held > 5 * (tally.led() + tally.copied()) * tally.leads().len()
 }
 
 /// Whether evicting in a slot makes room where it is short.
@@ -462,5 +476,48 @@ mod tests {
         }
         assert_eq!(shard.around.context.counters.evicted, evicted);
         assert_eq!(shard.around.context.counters.lookups.hits, 0, "nobody has read");
+    }
+
+    /// Small entries that end, as many as fit.
+    fn full(policy: Policy) -> (Shard, StreamKey) {
+        let (mut shard, client) = shard(policy);
+        for number in 0..5000_u32 {
+            say(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 1000], b"EX", b"99"]);
+        }
+        (shard, client)
+    }
+
+    #[test]
+    fn where_all_may_be_evicted_long_values_have_nothing_refused() {
+        for policy in [Policy::VolatileLru, Policy::VolatileTtl] {
+            let (mut shard, client) = full(policy);
+            let set =
+                |key: u8| task::command(&[b"SET", &[key], &vec![key; 200_000], b"EX", b"999"]);
+            shard.received(client, &(0..40).flat_map(set).collect::<Vec<u8>>());
+            shard.turn();
+            assert_eq!(String::from_utf8_lossy(shard.output(client)), "+OK\r\n".repeat(40));
+        }
+    }
+
+    #[test]
+    fn a_long_value_is_not_evicted_to_make_room_for_itself() {
+        for key in [b"a", b"b", b"c"] {
+            let (mut shard, client) = full(Policy::AllLru);
+            say(&mut shard, client, &[b"SET", key, &vec![b'x'; LIMIT / 4 * 3]]);
+            (0..20).for_each(|_| wait(&mut shard));
+            assert_eq!(say(&mut shard, client, &[b"EXISTS", key]), b":1\r\n");
+        }
+    }
+
+    #[test]
+    fn beside_a_value_that_never_fits_nothing_is_done_in_any_slot() {
+        let (mut shard, client) = shard(Policy::AllLru);
+        let long = vec![b'x'; LIMIT + 1];
+        assert!(say(&mut shard, client, &[b"MSET", b"a", b"1", b"b", &long]).starts_with(b"-OOM"));
+        for queued in [&[&b"MULTI"[..]][..], &[b"SET", b"b", &long], &[b"SET", b"a", b"1"]] {
+            say(&mut shard, client, queued);
+        }
+        assert!(say(&mut shard, client, &[b"EXEC"]).starts_with(b"-EXECABORT"));
+        assert_eq!(say(&mut shard, client, &[b"DBSIZE"]), b":0\r\n");
     }
 }

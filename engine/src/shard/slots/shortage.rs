@@ -67,10 +67,18 @@ impl Slots {
         }
         // A short command can make a long value, and few may be evicted by some policies: memory
         // would grow while they are looked for.
-        self.evict(around, surplus, STEP_LOOKS_MAX);
+        let mut freed = self.evict(around, surplus, STEP_LOOKS_MAX);
+        if !around.context.memory.policy.is_volatile() {
+            return self.eviction.is_barren;
+        }
+        while freed < bytes && self.eviction.is_far_above(&around.context) {
+            match self.evict(around, bytes - freed, STEP_LOOKS_MAX) {
+                0 => return true,
+                more => freed += more,
+            }
+        }
         self.eviction.is_barren
-            || around.context.memory.policy.is_volatile()
-                && self.eviction.is_far_above(&around.context)
+            || self.eviction.excess(&around.context) > around.context.memory.shard_bytes_max / 2
     }
 
     /// Evicts entries of about so many bytes, as changes of their slots, and looks at so many at
@@ -102,9 +110,26 @@ impl Slots {
                 .is_some_and(|group| group.config().voters.iter().any(|id| members.is_full(*id)))
     }
 
-    /// Whether a command is refused where it would be executed, as far as is known here. `slot` is
-    /// that of all its keys, if they share one.
-    pub(crate) fn lacks_room_for(
+    /// Why a command is refused where it would be executed, as far as is known here. `slot` is that
+    /// of all its keys, if they share one.
+    pub(crate) fn refusal_ahead(
+        &self,
+        context: &Context,
+        command: &Command,
+        slot: Option<Slot>,
+        args: &Args<'_>,
+    ) -> Option<&'static str> {
+        let memory = &context.memory;
+        if command.needs_memory()
+            && memory.policy.evicts()
+            && args.iter().any(|word| word.len() > memory.least_shard_bytes)
+        {
+            return Some(NEVER_FITS);
+        }
+        self.lacks_room_for(context, command, slot, args).then_some(OUT_OF_MEMORY)
+    }
+
+    fn lacks_room_for(
         &self,
         context: &Context,
         command: &Command,
