@@ -185,6 +185,11 @@ impl Life {
         Now { moment: Moment(now.0 + self.epoch), wall: wall(now) }
     }
 
+    /// Its clock has stood still for so long, as that of a paused virtual machine may.
+    pub fn lose_time(&mut self, span: Duration) {
+        self.epoch -= span.as_micros() as u64;
+    }
+
     /// The world's time, of a time by this process's clock.
     pub fn world_time(&self, moment: Moment) -> Moment {
         if moment == Moment::NEVER { moment } else { Moment(moment.0.saturating_sub(self.epoch)) }

@@ -309,6 +309,35 @@ fn who_is_cut_off_or_stands_still_serves_nothing_old() {
     });
 }
 
+/// Nothing tells it of the pause, not even others: what the guide says of that is all that happens.
+#[test]
+fn a_machine_whose_clock_stood_still_believes_to_lead_for_less_than_a_second() {
+    let name = "a_machine_whose_clock_stood_still_believes_to_lead_for_less_than_a_second";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = three_copies(seed, 3, 6);
+        world.quiet_clients();
+        (world.checkers.slow, world.checkers.split) = (true, true);
+        let leased = |world: &mut World| {
+            let (now, life) = (world.time.now, world.life(0));
+            let probes = Slot::all().filter_map(|slot| life.probe(slot));
+            probes
+                .filter(|probe| probe.serves && probe.leased_until > life.clock(now).moment)
+                .count()
+        };
+        world.network.cuts.extend([(0, 1), (1, 0), (0, 2), (2, 0)]);
+        world.pause(0, 5 * SECOND + SECOND / 1000);
+        world.run(5 * SECOND);
+        world.life(0).lose_time(5 * SECOND);
+        assert!(leased(&mut world) > 0, "its reads may be old");
+        world.run(SECOND);
+        assert_eq!(leased(&mut world), 0);
+        world.checkers.split = false;
+        world.network.cuts.clear();
+        world.settle(120 * SECOND);
+        world.audit();
+    });
+}
+
 /// Two of five have missed what the other three decided. When two of those three and one that has
 /// missed it are lost for good, the third goes on, though the other may come before it.
 #[test]
