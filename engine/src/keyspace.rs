@@ -53,7 +53,8 @@ pub struct Keyspace<'a> {
     value_bytes_max: usize,
     policy: Policy,
     lender: Option<&'a Lender>,
-    cleared: Vec<SlotTable>,
+    /// Nearly always `None`, which costs nothing to drop.
+    cleared: Option<Vec<SlotTable>>,
 }
 
 impl<'a> Keyspace<'a> {
@@ -79,7 +80,7 @@ impl<'a> Keyspace<'a> {
             value_bytes_max: VALUE_BYTES_MAX,
             policy: Policy::Refuse,
             lender: None,
-            cleared: Vec::new(),
+            cleared: None,
         }
     }
 

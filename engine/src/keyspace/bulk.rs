@@ -50,13 +50,13 @@ impl Keyspace<'_> {
     pub fn clear_and_keep(&mut self) {
         let old = self.clear();
         if !old.is_empty() {
-            self.cleared.push(old);
+            self.cleared.get_or_insert_default().push(old);
         }
     }
 
     /// The tables emptied in this execution, one per time, to be dropped in steps.
     pub fn take_cleared(&mut self) -> Vec<SlotTable> {
-        std::mem::take(&mut self.cleared)
+        self.cleared.take().unwrap_or_default()
     }
 
     /// Visits (hash, key) of live entries in the order of their hash, from the first whose hash

@@ -285,7 +285,8 @@ enum Extent {
 
 /// Reads `missing` arguments from `buffer[at..]`, of the command that starts at `from`, into
 /// `spans`, as positions relative to `base`.
-#[inline]
+#[expect(clippy::inline_always, reason = "a call costs every command 20 instructions")]
+#[inline(always)]
 fn arguments(
     limits: &Limits,
     buffer: &[u8],

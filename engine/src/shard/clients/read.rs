@@ -17,6 +17,7 @@ use crate::store::prefetch;
 impl Clients {
     /// Reads commands of one connection into the batch. Returns how many, and whether there are
     /// no more to be had now.
+    #[inline]
     pub(crate) fn read_commands(
         &mut self,
         slots: &Slots,
@@ -34,6 +35,7 @@ impl Clients {
     }
 
     /// Returns whether there are no more to be had now.
+    #[inline]
     fn read_until_full(
         &mut self,
         slots: &Slots,

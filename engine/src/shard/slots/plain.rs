@@ -59,7 +59,8 @@ pub(crate) struct Call<'a> {
 impl Slots {
     /// Executes a command at this time in the slot at `place`, which is led here, if it is plain.
     /// Returns whether it is.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a call costs every command 30 instructions")]
+    #[inline(always)]
     pub(crate) fn run_plain(
         &mut self,
         context: &mut Context,
