@@ -156,7 +156,9 @@ mod tests {
         while shard.wants(client) > 0 && !unread.is_empty() {
             let (now, later) = unread.split_at(unread.len().min(64 << 10));
             shard.received(client, now);
-            shard.turn();
+            while shard.deadline() <= shard.around.context.now.moment {
+                shard.turn();
+            }
             unread = later;
         }
         unread.len()
