@@ -48,6 +48,11 @@ groups:
         for: 15m
         annotations:
           summary: "{{ $labels.instance }} evicts keys within 10 minutes: raise --max-memory"
+      - alert: PiccoloDiskTrouble
+        expr: piccolo_log_state > 0
+        for: 1m
+        annotations:
+          summary: "The disk of {{ $labels.instance }} holds writes up: see `piccolo status`"
       - alert: PiccoloMovesPaused
         expr: piccolo_migration_paused == 1
         for: 1h

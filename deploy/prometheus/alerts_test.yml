@@ -88,3 +88,14 @@ tests:
           - exp_labels: {instance: c}
             exp_annotations:
               summary: "c evicts keys within 10 minutes: raise --max-memory"
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_log_state{instance="a"}', values: 0x9}
+      - {series: 'piccolo_log_state{instance="b"}', values: 2x9}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: PiccoloDiskTrouble
+        exp_alerts:
+          - exp_labels: {instance: b}
+            exp_annotations:
+              summary: "The disk of b holds writes up: see `piccolo status`"

@@ -1,8 +1,8 @@
 //! One node of Piccolo.
 //!
 //! Pure half, driven by the simulator and by the threads alike: [`store`], [`resp`], [`command`],
-//! [`keyspace`], [`lender`], [`shard`] and [`node`]. It reads no clock, opens no socket and starts
-//! no thread.
+//! [`keyspace`], [`lender`], [`disk`], [`shard`] and [`node`]. It reads no clock, opens no socket
+//! and starts no thread.
 //!
 //! Around it: the threads and sockets in [`io`], the admin listener [`admin`], [`config`], the
 //! command line [`cli`], and the memory they all have from the [`allocator`].
@@ -12,6 +12,7 @@ pub mod allocator;
 pub mod cli;
 pub mod command;
 pub mod config;
+pub mod disk;
 pub mod io;
 pub mod keyspace;
 pub mod lender;

@@ -38,6 +38,7 @@ fn main() -> ExitCode {
         Command::Serve(flags) => return serve(*flags, &mut out),
         Command::Dev(flags) => return dev(flags, &mut out),
         Command::Status(flags) => cli::status::run(&flags, &mut out),
+        Command::Backup(flags) => cli::backup::run(&flags, &mut out),
         Command::Moves(flags) => cli::moves::run(&flags, &mut out),
         Command::Recover(flags) => cli::recover::run(&flags, &mut out),
         Command::Members(flags) => cli::members::run(&flags, &mut out),

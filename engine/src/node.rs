@@ -52,6 +52,8 @@ const TICK: Duration = Duration::from_millis(100);
 pub struct NodeConfig {
     /// How long a dead member keeps its place on the ring.
     pub down_grace: Duration,
+    /// Whether what the node holds outlives it.
+    pub has_disk: bool,
 }
 
 /// What the shards have come to, summed over them.

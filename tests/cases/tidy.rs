@@ -76,6 +76,7 @@ const PURE: &[&str] = &[
     "engine/src/store/",
     "engine/src/resp/",
     "engine/src/command/",
+    "engine/src/disk/",
     "engine/src/measures/",
     "engine/src/shard/",
     "engine/src/slot_set.rs",

@@ -172,7 +172,7 @@ impl Life {
                 desk.shard.control(Control::Keys(keys.clone()));
             }
         }
-        let config = NodeConfig { down_grace: Duration::from_secs(30) };
+        let config = NodeConfig { has_disk: false, down_grace: Duration::from_secs(30) };
         let node = Node::new(config, gossip, moment);
         let id = LifeId { host: host.index, life: host.lives };
         let (stopping, last) = (None, Observed::default());

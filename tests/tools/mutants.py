@@ -75,9 +75,9 @@ MUTANTS = [
     ("serve without a lease", SHARD + "slots/seat.rs",
      "group.is_leased(now, until)", "(group.is_leased(now, until) || true)"),
     ("answer a write before its commit", SHARD + "slots/changing.rs",
-     ".filter(|_| !alone)?;", ".filter(|_| !alone && !dirty)?;"),
+     "group.as_ref()?;", "group.as_ref().filter(|_| !dirty)?;"),
     ("answer what was only read before the commit", SHARD + "slots/changing.rs",
-     ".filter(|_| !alone)?;", ".filter(|_| !alone && dirty)?;"),
+     "group.as_ref()?;", "group.as_ref().filter(|_| dirty)?;"),
     ("a deposed leader says yes", SHARD + "slots/effects.rs",
      "while let Some(asker) = self.gates.give_up(&mut self.seats[place].gated) {\n"
      "                    around.answer(asker, Answer::Outcome(Outcome::Unknown));",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
-use super::status::{MemberState, MemberStatus, MovesHealth, NodeHealth, Status};
+use super::status::{DiskStatus, MemberState, MemberStatus, MovesHealth, NodeHealth, Status};
 
 /// What `GET /v1/cluster/moves` answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +48,9 @@ pub struct ClusterReply {
     pub moves: MovesReply,
     /// How each node is that answers.
     pub nodes: Vec<NodeHealth>,
+    /// The data directory of the node that tells this, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskStatus>,
 }
 
 impl ClusterReply {
@@ -79,6 +82,7 @@ impl ClusterReply {
             slots_without_majority: slots_of(&nodes, |node| node.slots_without_majority),
             moves: MovesReply::of(status),
             nodes,
+            disk: status.disk.clone(),
         }
     }
 

@@ -75,9 +75,39 @@ pub struct Status {
     /// How each node is that answers, as it says itself, by name.
     #[serde(default)]
     pub nodes: Vec<NodeHealth>,
+    /// The data directory of this node, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskStatus>,
     /// What the reactor has counted; for metrics alone.
     #[serde(skip)]
     pub counts: ReactorCounts,
+}
+
+/// A data directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskStatus {
+    /// Where it is.
+    pub directory: String,
+    /// How its disk is.
+    pub state: DiskState,
+    /// Bytes of the log.
+    pub log_bytes: u64,
+    /// Bytes free beside it.
+    pub free_bytes: u64,
+}
+
+/// How a disk is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiskState {
+    /// It takes what is written.
+    Well,
+    /// Writes wait for it.
+    Late,
+    /// Writes are refused for want of room.
+    Full,
+    /// Writes are refused since it fails.
+    Failing,
 }
 
 /// What the reactor has counted since the node started.

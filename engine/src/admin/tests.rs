@@ -53,6 +53,7 @@ fn status() -> Status {
         leader: leader.map(Into::into),
     };
     Status {
+        disk: None,
         cluster: Some("c1".into()),
         name: "anna".into(),
         id: "id of anna".into(),

@@ -44,6 +44,9 @@ pub struct DevFlags {
     #[arg(long, value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     pub nodes: u16,
+    /// Keep the keys in this directory; then there is one node
+    #[arg(long, value_name = "DIR", conflicts_with = "nodes")]
+    pub data_dir: Option<String>,
     /// Client port of the first node; its peer and admin ports follow, the next node is 10 higher
     #[arg(long, value_name = "PORT", default_value_t = 7379,
           value_parser = clap::value_parser!(u16).range(1..))]
@@ -129,7 +132,8 @@ impl Cluster {
     }
 
     fn start(&mut self) -> Result<(), End> {
-        self.ports = Ports::of_nodes(self.flags.base_port, self.flags.nodes)?;
+        let nodes = if self.flags.data_dir.is_some() { 1 } else { self.flags.nodes };
+        self.ports = Ports::of_nodes(self.flags.base_port, nodes)?;
         for ports in &self.ports {
             ports.check_free()?;
         }

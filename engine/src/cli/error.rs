@@ -2,15 +2,25 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use piccolo_schema::ids::Slot;
 
+use crate::disk::DiskError;
 use crate::plural::{counted, names_and};
 
 /// Why a command did not do what it was asked to. Each is one line for the person who asked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CliError {
+    /// A data directory cannot be read or written.
+    #[error("{}: {error}", .path.display())]
+    Disk {
+        /// Which.
+        path: PathBuf,
+        /// Why not.
+        error: DiskError,
+    },
     /// No node answers there.
     #[error("cannot reach a node at {address}: {reason} (is it running? use --admin ADDR)")]
     Unreachable {
@@ -188,6 +198,7 @@ impl CliError {
             | Self::CannotListen { .. }
             | Self::PortsEnd { .. }
             | Self::NobodyToAsk => 2,
+            Self::Disk { error, .. } if !error.may_pass() => 2,
             _ => 1,
         }
     }

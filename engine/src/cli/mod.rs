@@ -8,6 +8,7 @@
 //! * [`http`]: the few lines of HTTP that this takes.
 //! * [`error`]: what can go wrong, in one line each.
 
+pub mod backup;
 mod deadline;
 pub mod dev;
 pub mod error;
@@ -64,6 +65,8 @@ pub enum Command {
     /// A pause lasts until `piccolo moves resume`. Slots that have lost a copy get another one all
     /// the same, a node that leaves hands its slots over, and elections go on.
     Moves(moves::MovesFlags),
+    /// Copy a data directory, while its node runs or not
+    Backup(backup::BackupFlags),
     /// Make a node hand over its keys and go
     Leave(leave::LeaveFlags),
     /// Give up a dead member for good: its id never comes back, its name is free

@@ -10,7 +10,7 @@ use super::table::Table;
 use super::units::bytes;
 use super::{AskFlags, Output, http, write_json};
 use crate::admin::health::ClusterReply;
-use crate::admin::status::{MemberState, MemberStatus, NodeHealth};
+use crate::admin::status::{DiskState, MemberState, MemberStatus, NodeHealth};
 use crate::plural::{counted, names_and};
 
 /// Percent of `--max-memory` from which on an operator should know: writes are refused at 100.
@@ -52,6 +52,10 @@ fn draw(
     writeln!(out, "members  {}", states(cluster))?;
     writeln!(out, "slots    {} of {} led", cluster.slots_served(), Slot::COUNT)?;
     writeln!(out, "copies   {} asked for", cluster.copies)?;
+    if let Some(disk) = &cluster.disk {
+        let (log, free) = (bytes(disk.log_bytes), bytes(disk.free_bytes));
+        writeln!(out, "disk     {log} of log in {}, {free} free", disk.directory)?;
+    }
     writeln!(out, "moves    {}\n", described(&cluster.moves))?;
     let mut table = Table::new(&["NODE", "STATE", "READY", "SLOTS LED", "KEYS", "MEMORY", "LIMIT"]);
     for member in members.iter().filter(|member| member.state != MemberState::Left) {
@@ -89,7 +93,7 @@ fn states(cluster: &ClusterReply) -> String {
 fn troubles(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<String> {
     let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
     let slots = |count: u32, one: &str, more: &str| counted(count as usize, one, more);
-    let mut told = Vec::new();
+    let mut told = Vec::from_iter(cluster.disk.as_ref().and_then(|disk| of_disk(disk.state)));
     let lost = cluster.slots_without_majority;
     let unled = cluster.slots_without_leader + cluster.slots_led_by_the_dead;
     if lost > 0 {
@@ -119,7 +123,7 @@ fn troubles(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<String> {
             names_and(&dead, "is dead: start it", "are dead: start each")
         ));
     }
-    if cluster.slots_short_of_copies > 0 {
+    if cluster.slots_short_of_copies > 0 && cluster.disk.is_none() {
         told.push(short_of_copies(cluster, members));
     }
     if !cluster.ready {
@@ -137,6 +141,16 @@ fn troubles(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<String> {
     }
     told.extend(cluster.nodes.iter().filter_map(full));
     told
+}
+
+fn of_disk(state: DiskState) -> Option<String> {
+    let trouble = match state {
+        DiskState::Well => return None,
+        DiskState::Late => "is too slow, and writes wait for it: look at what else uses it",
+        DiskState::Full => "is full, and writes are refused: free some room, or delete keys",
+        DiskState::Failing => "fails, and writes are refused: the node's log says how",
+    };
+    Some(format!("the disk {trouble}"))
 }
 
 fn short_of_copies(cluster: &ClusterReply, members: &[MemberStatus]) -> String {

@@ -29,7 +29,7 @@ impl Failure {
         Some(match text.split(|byte| *byte == b' ').next()? {
             b"UNKNOWN" => Self::Unknown,
             b"CLUSTERDOWN" => Self::NotServed,
-            b"BUSY" => Self::Busy,
+            b"BUSY" | b"MISCONF" => Self::Busy,
             b"OOM" => Self::OutOfMemory,
             b"EXECABORT" => Self::Discarded,
             _ => WITHOUT_CODE

@@ -44,7 +44,7 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
     ),
     (
         "server",
-        "acl bgrewriteaof bgsave debug failover lastsave lolwut module monitor psync replconf \
+        "acl bgrewriteaof bgsave debug failover lolwut module monitor psync replconf \
          replicaof restore-asking role save slaveof swapdb sync",
         "See the commands that there are: COMMAND LIST",
     ),

@@ -70,7 +70,8 @@ const NOTES: &[(&str, &str)] = &[
     (
         "shutdown",
         "Begins what SIGTERM begins: others lead the slots of this node first, until it is started \
-         anew. `SAVE` and `ABORT` are refused, `NOW` and `FORCE` change nothing.",
+         anew. `ABORT` is refused, and `SAVE` without `--data-dir`; \
+         `NOW` and `FORCE` change nothing.",
     ),
     (
         "slowlog|get",
@@ -79,7 +80,7 @@ const NOTES: &[(&str, &str)] = &[
     ("slowlog|len", "Of all shards of this node, each with a log of its own."),
     ("time", "Of this node, in whole milliseconds."),
     ("wait", "At once: 1 with three copies, as each write answered is on a majority of them."),
-    ("waitaof", "Refused: nothing is kept on disk."),
+    ("waitaof", "Answers at once with `--sync always`, and is refused without."),
     ("watch", "A key that is not there may be set and deleted again unseen."),
 ];
 

@@ -36,7 +36,7 @@ pub(crate) fn run(
         RequestKind::Command => run_one(body, 0, spans, false, refusal, keyspace, reply),
         RequestKind::Sweep => run_one(body, 0, spans, true, refusal, keyspace, reply),
         RequestKind::Unit => {
-            match refusal.filter(|_| needs_memory(body, spans)) {
+            match refusal.filter(|_| any_command(kind, body, Command::needs_memory)) {
                 Some(text) => reply.error(&discarded(text)),
                 None => run_unit(body, spans, keyspace, reply),
             }
@@ -45,13 +45,18 @@ pub(crate) fn run(
     };
 }
 
-/// Whether any command of a unit may need memory.
-fn needs_memory(body: &[u8], spans: &mut Vec<Span>) -> bool {
-    let (mut parser, mut at) = (Parser::new(Limits::default()), 0);
+/// Whether something `holds` for any command of a request.
+#[cold]
+pub(crate) fn any_command(kind: RequestKind, body: &[u8], holds: fn(&Command) -> bool) -> bool {
+    let (mut parser, mut at, spans) = (Parser::new(Limits::default()), 0, &mut Vec::new());
     while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
-        let needs = super::resolve(&Args::new(body, spans)).is_ok_and(Command::needs_memory);
+        let args = Args::new(body, spans);
+        let command = match kind {
+            RequestKind::Sweep => super::find_internal(args.get(0)),
+            RequestKind::Command | RequestKind::Unit => super::resolve(&args).ok(),
+        };
         spans.clear();
-        if needs {
+        if command.is_some_and(holds) {
             return true;
         }
         at = end;

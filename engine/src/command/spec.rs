@@ -80,6 +80,7 @@ pub enum SessionCommand {
     Time,
     Wait,
     WaitAof,
+    LastSave,
     Multi,
     Exec,
     Discard,

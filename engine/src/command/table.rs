@@ -5,8 +5,8 @@ use super::row::{SUBCOMMANDS, behind, commands};
 use super::spec::Merge::{Ok, Sum, Values};
 use super::spec::Place::{Container, Session, Slot, Split};
 use super::spec::SessionCommand::{
-    Asking, Auth, Discard, Echo, Exec, Hello, Info, Multi, Ping, Quit, Readonly, Readwrite, Reset,
-    Select, Shutdown, Time, Unwatch, Wait, WaitAof, Watch,
+    Asking, Auth, Discard, Echo, Exec, Hello, Info, LastSave, Multi, Ping, Quit, Readonly,
+    Readwrite, Reset, Select, Shutdown, Time, Unwatch, Wait, WaitAof, Watch,
 };
 use super::spec::Sweep::{DbSize, FlushAll, Keys, RandomKey, Scan};
 use super::spec::{Command, Flags, Group, KeySpec, Place};
@@ -143,6 +143,8 @@ pub(super) const CLIENT: &[Command] = commands! {
         "Have other nodes lead the slots of this one, and end it";
     "info" -1 [LOADING STALE DANGEROUS] (0 0 0) Server "1.0.0" Session(Info),
         "Get information and statistics about the server";
+    "lastsave" 1 [LOADING STALE FAST DANGEROUS] (0 0 0) Server "1.0.0" Session(LastSave),
+        "Tell the second up to which all writes are on disk";
     "time" 1 [LOADING STALE FAST] (0 0 0) Server "2.6.0" Session(Time),
         "Return the current server time";
     "multi" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "1.2.0" Session(Multi),

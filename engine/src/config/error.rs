@@ -193,12 +193,15 @@ pub enum ConfigError {
         /// The core.
         core: usize,
     },
-    /// `--data-dir`.
+    /// `--data-dir` with `--join`.
     #[error(
-        "--data-dir: writing to disk comes with a later version: leave it out; keys live in \
-         memory only"
+        "--data-dir: only a node that stays alone keeps its keys on disk: use --create, or leave \
+         it out; a cluster keeps copies in memory"
     )]
     DataDir,
+    /// `--sync` alone.
+    #[error("--sync: nothing is kept on disk without --data-dir: name one, or leave it out")]
+    SyncWithoutDataDir,
 }
 
 /// What to know of a door that the operator may not have named.

@@ -11,6 +11,7 @@ use piccolo_program::value::{address, level, whole};
 
 use super::pin::Pin;
 use super::start::StartFlags;
+use crate::disk::SyncPolicy;
 use crate::shard::Acks;
 use crate::store::Policy;
 
@@ -119,9 +120,12 @@ pub struct Settings {
     /// off, error, warn, info, debug or trace [default: info]
     #[arg(long, env = "PICCOLO_LOG_LEVEL", value_name = "LEVEL", value_parser = level)]
     pub log_level: Option<LevelFilter>,
-    /// Refused: comes with a later version
-    #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR", hide = true)]
+    /// Keep the keys in this directory, too; for a node that stays alone
+    #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    /// How soon a write is in --data-dir [default: everysec]
+    #[arg(long, env = "PICCOLO_SYNC", value_name = "always|everysec|never")]
+    pub sync: Option<SyncPolicy>,
 }
 
 impl Settings {
@@ -158,6 +162,7 @@ impl Settings {
             clients_max: self.clients_max.or(lower.clients_max),
             log_level: self.log_level.or(lower.log_level),
             data_dir: self.data_dir.or(lower.data_dir),
+            sync: self.sync.or(lower.sync),
         }
     }
 

@@ -24,6 +24,7 @@ use std::time::Duration;
 use log::LevelFilter;
 use piccolo_schema::limits::VOTERS_MAX;
 
+use crate::disk::DiskSettings;
 use crate::shard::{Acks, MoveBudget};
 use crate::store::Policy;
 
@@ -115,6 +116,8 @@ pub struct Config {
     pub clients_max: u32,
     /// What is logged to standard error. Default: info.
     pub log_level: LevelFilter,
+    /// Where and how keys are kept on disk. Default: they are not.
+    pub disk: Option<DiskSettings>,
 }
 
 impl Config {

@@ -61,6 +61,9 @@ impl Config {
             ("clients-max", number(self.clients_max.into())),
             ("log-level", text(&self.log_level.to_string().to_lowercase())),
         ]);
+        if let Some(disk) = &self.disk {
+            entries.extend([("data-dir", text(&disk.path.display())), ("sync", text(&disk.sync))]);
+        }
         entries
     }
 }

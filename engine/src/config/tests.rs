@@ -236,8 +236,9 @@ fn as_many_copies_as_may_vote() {
 
 #[test]
 fn what_is_not_built_is_refused_with_the_reason() {
-    assert!(refusal("--create --data-dir /tmp").starts_with("--data-dir: writing to disk comes"));
-    let file = Temporary::holding("data-dir", "create = true\ndata-dir = '/tmp'\n");
+    assert!(refusal("--join a:1 --data-dir /tmp").starts_with("--data-dir: only a node"));
+    assert!(refusal("--create --sync always").starts_with("--sync: nothing is kept"));
+    let file = Temporary::holding("data-dir", "join = 'a:1'\ndata-dir = '/tmp'\n");
     assert!(refusal(&format!("--config {}", file.0.display())).starts_with("--data-dir: "));
 }
 
@@ -301,10 +302,10 @@ fn a_printed_configuration_gives_the_same_one() {
 
 #[test]
 fn a_printed_configuration_has_every_key_but_no_password() {
-    let printed = config("--create --requirepass hush").to_toml();
+    let printed = config("--create --requirepass hush --data-dir d").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
     let both = printed + &config("--join a:1 --expect 1 --cluster-key k").to_toml();
-    let hidden = ["requirepass", "data-dir"];
+    let hidden = ["requirepass"];
     for word in words::<Settings>().iter().filter(|word| !hidden.contains(&word.as_str())) {
         assert!(both.contains(&format!("{word} = ")), "{word}");
     }

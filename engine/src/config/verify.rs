@@ -15,6 +15,7 @@ use super::flags::Settings;
 use super::pin::Pin;
 use super::start::StartFlags;
 use super::{Config, Start};
+use crate::disk::DiskSettings;
 use crate::shard::MoveBudget;
 
 const CLIENT_PORT: u16 = 7379;
@@ -36,8 +37,8 @@ const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 impl Config {
     /// Checks `settings` and fills in what they leave out.
     pub(super) fn of(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
-        refuse_unbuilt(&settings)?;
         let start = start(&settings.start)?;
+        let disk = disk(&settings, &start)?;
         let addresses = Addresses::of(&settings)?;
         let name = settings.name.unwrap_or_else(|| addresses.advertise_peer.to_string());
         if settings.requirepass.as_ref().is_some_and(String::is_empty) {
@@ -86,6 +87,7 @@ impl Config {
             moves,
             clients_max,
             log_level: settings.log_level.unwrap_or(LevelFilter::Info),
+            disk,
         })
     }
 }
@@ -93,9 +95,15 @@ impl Config {
 const BYTES: &str = "bytes, with a suffix k, m or g if you like";
 const HIGHEST_VALUE: u64 = VALUE_BYTES_MAX as u64;
 
-/// What has a flag, so that somebody who knows it from elsewhere learns why it is not there.
-fn refuse_unbuilt(settings: &Settings) -> Result<(), ConfigError> {
-    if settings.data_dir.is_some() { Err(ConfigError::DataDir) } else { Ok(()) }
+fn disk(settings: &Settings, start: &Start) -> Result<Option<DiskSettings>, ConfigError> {
+    match (&settings.data_dir, settings.sync) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(ConfigError::SyncWithoutDataDir),
+        (Some(_), _) if *start != Start::Create => Err(ConfigError::DataDir),
+        (Some(path), sync) => {
+            Ok(Some(DiskSettings { path: path.clone(), sync: sync.unwrap_or_default() }))
+        }
+    }
 }
 
 fn start(flags: &StartFlags) -> Result<Start, ConfigError> {

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::disk::DiskError;
 use crate::node::Stop;
 
 /// Why a node does not run, in one line that says what to do.
@@ -50,6 +51,14 @@ pub enum ServeError {
         /// What is wrong with it.
         why: String,
     },
+    /// The data directory cannot be used.
+    #[error("--data-dir {}: {error}", .path.display())]
+    Disk {
+        /// Where it is.
+        path: PathBuf,
+        /// Why not.
+        error: DiskError,
+    },
     /// `--create`, but there is a cluster.
     #[error("a cluster is there already: {by} answered (use --join {by} instead of --create)")]
     CreateRefused {
@@ -71,6 +80,7 @@ impl ServeError {
         match self {
             Self::System(_) | Self::InUse { .. } => 1,
             Self::Listen { error, .. } if error.kind() != io::ErrorKind::PermissionDenied => 1,
+            Self::Disk { error, .. } if error.may_pass() => 1,
             _ => 2,
         }
     }

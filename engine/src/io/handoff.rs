@@ -8,6 +8,8 @@ use mio::net::TcpStream;
 use piccolo_schema::slot_message::Route;
 
 use super::doorbell::Doorbell;
+use super::log_line::LogEnd;
+use super::log_thread::LogThread;
 use crate::admin::Requests;
 use crate::shard::{Control, Door, MeshBatch};
 
@@ -36,6 +38,7 @@ pub(super) struct Wiring {
     pub(super) shards: Vec<Arc<ArrayQueue<Handoff>>>,
     pub(super) bells: Vec<Arc<Doorbell>>,
     pub(super) routes: Vec<Arc<ArrayQueue<Vec<Route>>>>,
+    pub(super) log: Option<LogThread>,
 }
 
 /// A shard's ends.
@@ -51,6 +54,16 @@ pub(super) struct ShardEnd {
     pub(super) inbound: Vec<Arc<ArrayQueue<MeshBatch>>>,
     pub(super) outbound: Vec<Arc<ArrayQueue<MeshBatch>>>,
     pub(super) bells: Vec<Arc<Doorbell>>,
+    pub(super) log: Option<LogEnd>,
+}
+
+impl ShardEnd {
+    /// Whether nothing waits for the shard.
+    pub(super) fn is_idle(&self) -> bool {
+        self.handoffs.is_empty()
+            && self.inbound.iter().all(|queue| queue.is_empty())
+            && self.log.as_ref().is_none_or(LogEnd::is_idle)
+    }
 }
 
 /// Makes the queues between the reactor and shards of these bells, and among the shards.
@@ -58,6 +71,7 @@ pub(super) fn wire(
     bells: &[Arc<Doorbell>],
     reactor: &Arc<Doorbell>,
     requests: &Arc<Requests>,
+    log: Option<LogThread>,
 ) -> (Wiring, Vec<ShardEnd>) {
     let count = bells.len();
     let handoffs: Vec<_> = bells.iter().map(|_| Arc::new(ArrayQueue::new(HANDOFFS_MAX))).collect();
@@ -74,8 +88,9 @@ pub(super) fn wire(
             requests: requests.clone(),
             inbound: mesh.iter().map(|row| row[index].clone()).collect(),
             outbound: mesh[index].clone(),
+            log: log.as_ref().map(|log| log.end_for(index as u16)),
             bells: bells.to_vec(),
         })
         .collect();
-    (Wiring { shards: handoffs, bells: bells.to_vec(), routes }, ends)
+    (Wiring { shards: handoffs, bells: bells.to_vec(), routes, log }, ends)
 }

@@ -12,9 +12,12 @@ mod clock;
 mod doorbell;
 mod error;
 mod files;
+mod folder;
 mod handoff;
 mod key_file;
 mod listeners;
+mod log_line;
+mod log_thread;
 mod pin;
 mod reactor;
 mod refusal;
@@ -28,6 +31,8 @@ mod strangers;
 mod worker;
 
 pub use error::ServeError;
+pub(crate) use folder::Folder;
+use log_thread::{DataDirectory, LogThread};
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -72,7 +77,9 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         log::warn!("{complaint}");
     }
     let clients_max = files.clients_max(config.clients_max);
-    let config = &Config { clients_max, ..config.clone() };
+    let directory = DataDirectory::open(config)?;
+    let name = directory.as_ref().map_or(&config.name, |directory| &directory.node.name).clone();
+    let config = &Config { name, clients_max, ..config.clone() };
     let sockets = Sockets::bind(config, files)?;
     let me = NodeId(clock::random_u128());
     let shards = config.shards.get();
@@ -98,25 +105,27 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         admin::Limits { connections_max: files.admins_max(), ..admin::Limits::default() },
     )
     .map_err(ServeError::System)?;
-    let (wiring, pinning, workers) =
-        start_shards(config, me, keys.as_ref(), &shared, &bell, &requests, clock)?;
+    let crew = Crew { config, me, keys: keys.as_ref(), shared: &shared, clock };
+    let (wiring, pinning, workers) = crew.start(directory, &bell, &requests)?;
     let equipment =
         Equipment { clock, poll, bell, sockets, wiring, pinning, view, requests, shared };
     let mut reactor = Reactor::new(config, me, keys, equipment)?;
     log::info!("{}", described(config));
     let result = reactor.run();
-    reactor.stop_shards();
+    let log = reactor.stop_shards();
     for worker in workers {
         // A panic in a shard has ended the process already.
         drop(worker.join());
     }
+    let saved = log.map_or(Ok(()), LogThread::finish);
     drop(admin);
-    result
+    saved.and(result)
 }
 
 /// What the log of a node begins with.
 fn described(config: &Config) -> String {
     let how = match &config.start {
+        Start::Create if config.disk.is_some() => "stays alone, with its disk".to_owned(),
         Start::Create => "begins a cluster".to_owned(),
         Start::Join { seeds, expect: None } => format!("asks {}", seeds.join(", ")),
         Start::Join { seeds, expect: Some(expect) } => {
@@ -131,30 +140,19 @@ fn described(config: &Config) -> String {
     )
 }
 
-/// Starts a thread for each shard and wires them to the reactor and to each other.
-fn start_shards(
-    config: &Config,
+/// What all shards of a node are made with.
+#[derive(Clone, Copy)]
+struct Crew<'a> {
+    config: &'a Config,
     me: NodeId,
-    keys: Option<&Keys>,
-    shared: &Arc<[Shared]>,
-    reactor: &Arc<Doorbell>,
-    requests: &Arc<Requests>,
+    keys: Option<&'a Keys>,
+    shared: &'a Arc<[Shared]>,
     clock: Clock,
-) -> Result<(Wiring, Pinning, Vec<JoinHandle<()>>), ServeError> {
-    let shards = config.shards.get();
-    let doors = Doors { clients_max: config.clients_max, open: config.is_open() };
-    let polls: Vec<mio::Poll> = (0..shards)
-        .map(|_| mio::Poll::new())
-        .collect::<Result<_, _>>()
-        .map_err(ServeError::System)?;
-    let bells = polls
-        .iter()
-        .map(|poll| Doorbell::new(poll.registry()))
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(ServeError::System)?;
-    let (wiring, ends) = handoff::wire(&bells, reactor, requests);
-    let cores = pin::named(&config.pin)?;
-    let all = Shards::stay((0..shards).map(|index| {
+}
+
+impl Crew<'_> {
+    fn shard(self, index: u16, directory: Option<&DataDirectory>) -> Shard {
+        let Self { config, me, keys, shared, clock } = self;
         let mut shard = Shard::new(
             ShardConfig {
                 index,
@@ -168,23 +166,53 @@ fn start_shards(
             },
             clock.now(),
         );
-        shard.set_doors(doors);
+        shard.set_doors(Doors { clients_max: config.clients_max, open: config.is_open() });
         shard.set_move_budget(config.moves);
         if let Some(keys) = keys {
             shard.control(Control::Keys(keys.clone()));
         }
+        if let Some(DataDirectory { settings, node, segment_bytes, .. }) = directory {
+            shard.keep_on_disk(settings, node.cluster, *segment_bytes as usize / shared.len());
+        }
         shard
-    }));
-    let (mut threads, (tell, told)) = (Vec::new(), mpsc::channel());
-    for (index, (poll, end)) in (0..shards).zip(polls.into_iter().zip(ends)) {
-        let (core, tell) = (cores.get(usize::from(index)).copied(), tell.clone());
-        let spawned = std::thread::Builder::new().name(format!("shard-{index}")).spawn(move || {
-            pin::pin(core);
-            tell.send(gettid()).unwrap_or_default();
-            Worker::new(OwnShard::new(all, index), poll, end, clock).run();
-        });
-        threads.push(spawned.map_err(ServeError::System)?);
     }
-    let pinning = Pinning::new(&config.pin, told.iter().take(shards.into()).collect());
-    Ok((wiring, pinning, threads))
+
+    /// Starts a thread for each shard and one for the log, wired to the reactor and to each other.
+    fn start(
+        self,
+        directory: Option<DataDirectory>,
+        reactor: &Arc<Doorbell>,
+        requests: &Arc<Requests>,
+    ) -> Result<(Wiring, Pinning, Vec<JoinHandle<()>>), ServeError> {
+        let Self { config, me, shared, clock, .. } = self;
+        let shards = config.shards.get();
+        let polls: Vec<mio::Poll> = (0..shards)
+            .map(|_| mio::Poll::new())
+            .collect::<Result<_, _>>()
+            .map_err(ServeError::System)?;
+        let bells = polls
+            .iter()
+            .map(|poll| Doorbell::new(poll.registry()))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(ServeError::System)?;
+        let cores = pin::named(&config.pin)?;
+        let all = Shards::stay((0..shards).map(|index| self.shard(index, directory.as_ref())));
+        let log = directory
+            .map(|directory| LogThread::start(directory, me, &bells, shared.clone(), clock));
+        let log = log.transpose().map_err(ServeError::System)?;
+        let (wiring, ends) = handoff::wire(&bells, reactor, requests, log);
+        let (mut threads, (tell, told)) = (Vec::new(), mpsc::channel());
+        for (index, (poll, end)) in (0..shards).zip(polls.into_iter().zip(ends)) {
+            let (core, tell) = (cores.get(usize::from(index)).copied(), tell.clone());
+            let spawned =
+                std::thread::Builder::new().name(format!("shard-{index}")).spawn(move || {
+                    pin::pin(core);
+                    tell.send(gettid()).unwrap_or_default();
+                    Worker::new(OwnShard::new(all, index), poll, end, clock).run();
+                });
+            threads.push(spawned.map_err(ServeError::System)?);
+        }
+        let pinning = Pinning::new(&config.pin, told.iter().take(shards.into()).collect());
+        Ok((wiring, pinning, threads))
+    }
 }

@@ -20,13 +20,14 @@ use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::handoff::{Handoff, Wiring};
 use super::listeners::{LISTENERS, Sockets};
+use super::log_thread::LogThread;
 use super::pin::Pinning;
 use super::resolver::Resolver;
 use super::signals::Signals;
 use super::status::{self, RouteTable};
 use super::strangers::Strangers;
 use crate::admin::status::ReactorCounts;
-use crate::admin::{Requests, Status, View};
+use crate::admin::{Requests, View};
 use crate::config::Config;
 use crate::node::{Node, NodeAction, NodeConfig, Observed, Progress, Stop};
 use crate::seldom::Seldom;
@@ -124,10 +125,11 @@ impl Reactor {
         // that it holds.
         let signals = Signals::watch(registry, SIGNALS, HANGUPS).map_err(ServeError::System)?;
         let now = clock.now();
-        let (mut gossip, seeds) = datagrams::gossip(config, me, now)?;
+        let on_disk = wiring.log.as_ref().map(|log| log.cluster);
+        let (mut gossip, seeds) = datagrams::gossip(config, me, on_disk, now)?;
         let fingerprints = keys.as_ref().map(Keys::fingerprints).unwrap_or_default();
         gossip.set_keys(keys);
-        let node_config = NodeConfig { down_grace: config.down_grace };
+        let node_config = NodeConfig { down_grace: config.down_grace, has_disk: on_disk.is_some() };
         let resolver = Resolver::new(seeds, bell.clone());
         let mut node = Node::new(node_config, gossip, now.moment);
         node.set_seeds(&resolver.literal(), now.moment);
@@ -166,7 +168,7 @@ impl Reactor {
         })
     }
 
-    /// Runs until the node is to stop.
+    /// Runs until the node is to stop, or its log cannot be read.
     pub(super) fn run(&mut self) -> Result<(), ServeError> {
         let mut events = Events::with_capacity(64);
         loop {
@@ -187,7 +189,11 @@ impl Reactor {
             let now = self.clock.now().moment;
             self.accept(now);
             self.look(now);
-            self.node.advance(now);
+            if !self.reads_log() {
+                self.node.advance(now);
+            } else if self.wiring.log.as_ref().is_some_and(LogThread::has_failed) {
+                return Ok(());
+            }
             self.act(now);
             self.hand_over();
             if let Some(stop) = self.stop_now(now) {
@@ -196,9 +202,15 @@ impl Reactor {
         }
     }
 
+    /// Whether the log is being read: the node enters its cluster only with all that it has.
+    fn reads_log(&self) -> bool {
+        self.wiring.log.as_ref().is_some_and(|log| !log.is_read())
+    }
+
     fn wait(&mut self, events: &mut Events) {
         let now = self.clock.now().moment;
-        let due = self.node.deadline().min(self.looked + LOOK).since(now);
+        let node = if self.reads_log() { Moment::NEVER } else { self.node.deadline() };
+        let due = node.min(self.looked + LOOK).since(now);
         self.bell.announce_sleep();
         let idle = self.wiring.routes.iter().all(|queue| queue.is_empty())
             && self.sockets.listeners.iter().all(|listener| !listener.more);
@@ -250,10 +262,12 @@ impl Reactor {
         self.counts.gossip = self.node.gossip_stats();
         self.counts.supporters = self.node.supporters(now);
         let (node, routes, counts) = (&self.node, &self.routes, &self.counts);
-        self.view.publish(Status {
-            cluster_keys: self.fingerprints.clone(),
-            ..status::status(node, routes, &self.shared, uptime, counts)
-        });
+        let mut status = status::status(node, routes, &self.shared, uptime, counts);
+        status.cluster_keys.clone_from(&self.fingerprints);
+        if let Some(log) = &self.wiring.log {
+            status::add_disk(&mut status, log, &self.shared);
+        }
+        self.view.publish(status);
         for listener in &mut self.sockets.listeners {
             listener.more |= std::mem::take(&mut listener.starved);
         }
@@ -315,8 +329,8 @@ impl Reactor {
         if over { self.stop.take() } else { None }
     }
 
-    /// Ends the shards' threads.
-    pub(super) fn stop_shards(&mut self) {
+    /// Ends the shards' threads. Returns that of the log, which is to end behind them.
+    pub(super) fn stop_shards(&mut self) -> Option<LogThread> {
         for (queue, bell) in self.wiring.shards.iter().zip(&self.wiring.bells) {
             let mut stop = Handoff::Stop;
             while let Err(back) = queue.push(stop) {
@@ -326,5 +340,6 @@ impl Reactor {
             }
             bell.ring();
         }
+        self.wiring.log.take()
     }
 }

@@ -7,10 +7,11 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
+use super::log_thread::LogThread;
 use crate::admin::Status;
 use crate::admin::status::{
-    MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ReactorCounts, ShardStatus,
-    SlotRangeStatus,
+    DiskState, DiskStatus, MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus,
+    ReactorCounts, ShardStatus, SlotRangeStatus,
 };
 use crate::node::{Moved, Node, Progress, ToMove};
 use crate::shard::{Gauge, Shared};
@@ -179,6 +180,22 @@ pub(super) fn status(
         counts: *counts,
         ..Status::default()
     }
+}
+
+/// Says how the data directory is.
+pub(super) fn add_disk(status: &mut Status, thread: &LogThread, shared: &[Shared]) {
+    let log = &shared[0].log;
+    if !thread.is_read() {
+        status.not_ready_because =
+            Some(format!("reading its log: {:.0} %", 100.0 * log.read_ratio()));
+    }
+    let states = [DiskState::Well, DiskState::Late, DiskState::Full, DiskState::Failing];
+    status.disk = Some(DiskStatus {
+        directory: thread.path.display().to_string(),
+        state: states[Shared::log_state(shared) as usize],
+        log_bytes: log.bytes.get(),
+        free_bytes: log.free_bytes.get(),
+    });
 }
 
 fn shard_status(shard: u16, shared: &Shared) -> ShardStatus {

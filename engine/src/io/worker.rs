@@ -1,6 +1,7 @@
 //! The thread of one shard: its Poll, its sockets, its queues.
 
 mod vitals;
+mod writes;
 
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
@@ -24,16 +25,6 @@ const READ_BYTES: usize = 64 << 10;
 
 /// Bytes that all are read of in one turn: eight may need a new huge page each, some 0.5 ms.
 const READ_BYTES_ALL: usize = 512 << 10;
-
-/// Bytes that one client is sent in one turn at most, of long values: giving the system 64 MiB
-/// takes some 20 ms.
-const WRITE_BYTES: usize = 256 << 10;
-
-/// Bytes that clients are sent in one turn together, some 0.2 ms, but for those below.
-const WRITE_BYTES_ALL: usize = 1 << 20;
-
-/// Bytes that each is sent even then: usual replies.
-const WRITE_BYTES_LEAST: usize = 16 << 10;
 
 /// Events taken from the system at once at most.
 const EVENTS_MAX: usize = 1024;
@@ -101,12 +92,18 @@ impl Worker {
             self.take_events(&events);
             self.take_handoffs();
             self.take_batches();
+            if let Some(log) = &self.end.log {
+                log.take_in(self.shard.hold());
+            }
             if let Some(process) = self.checkup.look(now.moment) {
                 self.shard.hold().tell_process(process);
             }
             self.read_all();
             self.look_at_clock();
             self.shard.turn();
+            if let Some(log) = &self.end.log {
+                log.hand_over(self.shard.hold(), self.stopped);
+            }
             self.act();
             self.flush();
             self.give_batches();
@@ -116,9 +113,7 @@ impl Worker {
     fn wait(&mut self, events: &mut Events) {
         let timeout = self.timeout();
         self.end.bell.announce_sleep();
-        let idle =
-            self.end.handoffs.is_empty() && self.end.inbound.iter().all(|queue| queue.is_empty());
-        let timeout = if idle { timeout } else { Duration::ZERO };
+        let timeout = if self.end.is_idle() { timeout } else { Duration::ZERO };
         self.shard.let_go();
         if let Err(error) = self.poll.poll(events, Some(timeout))
             && error.kind() != std::io::ErrorKind::Interrupted
@@ -312,56 +307,6 @@ impl Worker {
                 self.routes = back;
             }
             self.end.reactor.ring();
-        }
-    }
-
-    /// Writes to each connection that has something to send, once; first to those that wait for it.
-    fn flush(&mut self) {
-        let mut left = WRITE_BYTES_ALL;
-        let mut queue = std::mem::take(&mut self.unwritten).into_iter();
-        while left > 0
-            && let Some(key) = queue.next()
-        {
-            if let Some(Some(socket)) = self.sockets.get_mut(key.index as usize) {
-                socket.queued &= socket.key != key;
-            }
-            left = left.saturating_sub(self.write(key, WRITE_BYTES));
-        }
-        // Those that had their part come behind those that had none.
-        let again = std::mem::replace(&mut self.unwritten, queue.collect());
-        self.unwritten.extend(again);
-        while let Some(key) = self.shard.hold().dirty() {
-            let most = WRITE_BYTES.min(left.max(WRITE_BYTES_LEAST));
-            left = left.saturating_sub(self.write(key, most));
-        }
-    }
-
-    /// Writes what the system takes, to a client `most` bytes; the rest waits for the next turn.
-    /// Returns how many bytes that were.
-    fn write(&mut self, key: StreamKey, most: usize) -> usize {
-        let Some(Some(socket)) = self.sockets.get_mut(key.index as usize) else { return 0 };
-        if socket.key != key || socket.connecting || socket.queued {
-            return 0;
-        }
-        let most = if socket.link { usize::MAX } else { most };
-        let mut written = 0;
-        loop {
-            let output = self.shard.hold().output(key);
-            let now = output.len().min(most - written);
-            let taken = socket.write(&output[..now]);
-            let Some(bytes) = taken.filter(|bytes| !self.shard.hold().sent(key, *bytes)) else {
-                self.drop_socket(key);
-                return written;
-            };
-            written += bytes;
-            if bytes < now || self.shard.hold().output(key).is_empty() {
-                return written;
-            }
-            if written == most {
-                socket.queued = true;
-                self.unwritten.push(key);
-                return written;
-            }
         }
     }
 

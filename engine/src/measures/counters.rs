@@ -1,6 +1,7 @@
 //! What a shard counts: moved by whoever has it, read by anybody.
 
 use super::calls::{Calls, SharedCalls};
+use super::disk::{JournalGauges, LogGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
 use super::pulse::Pulse;
@@ -167,11 +168,18 @@ pub struct Shared {
     /// Commands by name and result.
     pub calls: SharedCalls,
     pulse: Pulse,
+    pub(crate) log: LogGauges,
+    pub(crate) journal: JournalGauges,
     /// How long commands took, by [`Path`].
     pub durations: [SharedDurations; Path::ALL.len()],
 }
 
 impl Shared {
+    /// The worst that any shard says of the disk; 0 if all is well.
+    pub(crate) fn log_state(shared: &[Self]) -> u64 {
+        shared.iter().map(|shared| shared.journal.state.get()).max().unwrap_or(0)
+    }
+
     /// The number of a client that connects now: greater than that of each before it.
     pub(crate) fn number_client(shared: &[Self]) -> u64 {
         shared.first().map_or(0, |first| first.pulse.count_client()) + 1

@@ -2,6 +2,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod counters;
+pub(crate) mod disk;
 pub(crate) mod durations;
 pub(crate) mod gauge;
 pub(crate) mod pulse;

@@ -67,6 +67,9 @@ pub(super) fn last_of_all(sole: usize, held: usize) -> Option<String> {
 
 /// The cluster has no room.
 pub(super) fn full(by: SocketAddr, members_max: u32) -> String {
+    if members_max == 1 {
+        return format!("the node at {by} keeps its keys on disk (--data-dir), and stays alone");
+    }
     format!(
         "the cluster at {by} takes {members_max} members and is full: remove those that are dead \
          with `piccolo remove NAME`; this node asks again"

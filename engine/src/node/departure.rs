@@ -79,9 +79,9 @@ impl Node {
         self.depart_with(now, told);
     }
 
-    /// Departs with what it holds, and says so if that is something.
+    /// Departs with what it holds, and says so if that is lost.
     fn depart_with(&mut self, now: Moment, told: Option<String>) {
-        if !self.stopped {
+        if !self.stopped && !self.config.has_disk {
             self.actions.extend(told.map(NodeAction::Warn));
         }
         self.depart(now);

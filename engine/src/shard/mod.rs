@@ -53,9 +53,16 @@ pub use stream::StreamKey;
 
 use std::net::SocketAddr;
 
+use piccolo_schema::ids::ClusterId;
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::{Moment, Now};
 
+use crate::disk::DiskSettings;
+use crate::disk::journal::Journal;
+use crate::disk::message::{Block, DiskNews};
+use crate::disk::shelf::Shelf;
+use crate::store::KeyHasher;
+use crate::store::record::NotARecord;
 use around::Around;
 use clients::Clients;
 use clients::batch::Batch;
@@ -64,6 +71,7 @@ use context::Context;
 use inbound::{Arrivals, Inbound};
 use maintenance::Maintenance;
 use slots::Slots;
+use slots::durability::Durability;
 use stream::Party;
 
 /// One shard of a node.
@@ -143,7 +151,7 @@ impl Shard {
             Control::Enter { cluster, create } => {
                 around.context.enter(cluster);
                 if create {
-                    slots.share.slots().for_each(|slot| slots.begin(around, slot, None));
+                    slots.begin_all(around);
                 }
             }
             Control::Keys(keys) => around.peers.handshake.keys = Some(keys),
@@ -178,6 +186,44 @@ impl Shard {
     /// What a checker may look at.
     pub fn probe(&self) -> Probe<'_> {
         Probe { maintenance: &self.maintenance, slots: &self.slots, around: &self.around }
+    }
+}
+
+/// Its log.
+impl Shard {
+    /// Keeps its keys in the log of this cluster; writes wait once so many bytes are not on disk.
+    pub(crate) fn keep_on_disk(
+        &mut self,
+        settings: &DiskSettings,
+        cluster: ClusterId,
+        unsynced_bytes_max: usize,
+    ) {
+        let (context, hasher) = (&mut self.around.context, KeyHasher::new(cluster));
+        let journal = Journal::new(context.index, settings.sync, hasher, unsynced_bytes_max);
+        let shelf = Shelf::new(hasher, |slot| self.slots.shard_of(slot) == context.index);
+        self.slots.feed.log_to(Durability::new(journal, shelf));
+        context.settings.disk = Some(settings.clone());
+    }
+
+    /// Takes in the next items of the log. Slots begin with them when the cluster is entered.
+    pub(crate) fn replay(&mut self, items: &[u8]) -> Result<(), NotARecord> {
+        let shelf = self.slots.feed.disk.as_mut().and_then(|disk| disk.shelf.as_mut());
+        shelf.ok_or(NotARecord)?.replay(items)
+    }
+
+    /// Takes in how far the disk is.
+    pub(crate) fn hear_disk(&mut self, news: DiskNews) {
+        self.slots.hear_disk(&mut self.around, news);
+        self.pass_up();
+    }
+
+    /// The next block that is to be written; with `all`, one that is not due yet, too.
+    pub(crate) fn take_block(&mut self, all: bool) -> Option<Block> {
+        let journal = &mut self.slots.feed.disk.as_mut()?.journal;
+        if all {
+            journal.flush();
+        }
+        journal.take_block()
     }
 }
 

@@ -21,6 +21,8 @@ use crate::shard::stream::StreamKey;
 /// Time between looks at what changes slowly: links, sessions, expiry.
 pub(super) const TEND: Duration = Duration::from_millis(50);
 
+/// Time after which writes that wait for the disk are looked at again.
+const DISK_WAIT: Duration = Duration::from_millis(5);
 /// Commands of one connection in one turn at most, so that others get theirs.
 const TURN_COMMANDS: usize = 1024;
 
@@ -33,6 +35,7 @@ impl Shard {
     /// Does everything that can be done now, plain commands at siblings included, if they are free.
     pub fn turn_beside(&mut self, siblings: &mut dyn Siblings) {
         self.clients.begin_turn(&self.around.context);
+        self.mind_disk();
         self.run_commands(siblings);
         self.clients.tend_requests(&mut self.slots, &mut self.around);
         if self.around.context.now.moment.since(self.tended) >= TEND {
@@ -46,10 +49,22 @@ impl Shard {
         self.around.peers.write(&mut self.around.context);
         self.pass_up();
         self.clients.end_turn(&self.slots, &mut self.around);
+        self.slots.write_journal(self.around.context.now);
         self.slots.bury();
         let context = &mut self.around.context;
         self.maintenance.publish(&mut self.slots, context);
         context.published().publish(&context.counters);
+    }
+
+    /// Has writes wait where they come in, while the disk is too far behind.
+    #[inline]
+    fn mind_disk(&mut self) {
+        let context = &self.around.context;
+        if let Some(disk) = &mut self.slots.feed.disk
+            && disk.begin_turn(context.now, &context.shared, context.index)
+        {
+            self.clients.hold_writes(context.now.moment + DISK_WAIT);
+        }
     }
 
     /// Looks at what changes slowly.
@@ -66,6 +81,9 @@ impl Shard {
             clients.ask_elsewhere(around, *node);
         }
         maintenance.tend(slots, around, &roll);
+        if let Some(disk) = &slots.feed.disk {
+            disk.publish(&around.context.published().journal);
+        }
         around.context.tend_pulse();
         around.context.published().publish_rest(&around.context.counters);
     }
@@ -115,6 +133,8 @@ impl Shard {
         let Around { context, peers, .. } = &self.around;
         let now = context.now.moment;
         let own = if peers.goes_on() || self.slots.goes_on() { now } else { self.tended + TEND };
+        let own =
+            self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.journal.deadline()));
         own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
     }
 

@@ -20,23 +20,36 @@ pub(crate) fn apply(
     }
     let mut records = &all[..];
     while let Some((record, rest)) = record::read(records)? {
-        match record {
-            Record::Put(entry) => {
-                let hash = hasher.hash(entry.key);
-                match lender.lend(entry.value) {
-                    Some(value) => table.put_shared(hash, &entry, value),
-                    None => table.put(hash, &entry),
-                };
-            }
-            Record::Patch(patch) => apply_patch(table, hasher, &patch)?,
-            Record::Delete(key) => {
-                table.remove(hasher.hash(key), key);
-            }
-            Record::Clear => cleared.push(std::mem::take(table)),
-        }
+        cleared.extend(apply_record(table, hasher, &record, &lender)?);
         records = rest;
     }
     Ok(())
+}
+
+/// Applies one record, whose value is held where it lies if `lender` has that. Returns what the
+/// table was, if it is emptied.
+#[inline]
+pub(crate) fn apply_record(
+    table: &mut SlotTable,
+    hasher: KeyHasher,
+    record: &Record<'_>,
+    lender: &Lender,
+) -> Result<Option<SlotTable>, record::NotARecord> {
+    match record {
+        Record::Put(entry) => {
+            let hash = hasher.hash(entry.key);
+            match lender.lend(entry.value) {
+                Some(value) => table.put_shared(hash, entry, value),
+                None => table.put(hash, entry),
+            };
+        }
+        Record::Patch(patch) => apply_patch(table, hasher, patch)?,
+        Record::Delete(key) => {
+            table.remove(hasher.hash(key), key);
+        }
+        Record::Clear => return Ok(Some(std::mem::take(table))),
+    }
+    Ok(None)
 }
 
 /// Changes an entry as its leader has, where it was the same.

@@ -1,4 +1,4 @@
-//! Entries as they travel: in changes to followers and in snapshots.
+//! Entries as they travel: in changes to followers, in snapshots and in the log.
 //!
 //! A record is a tag, then for an entry written: flags, packed version (8 bytes LE), expiry (8
 //! bytes LE, only if flagged), key length and value length (4 bytes LE each), length of the
@@ -47,7 +47,18 @@ pub struct Patch<'a> {
     pub version: Version,
 }
 
-impl Record<'_> {
+impl<'a> Record<'a> {
+    /// The key that it is about, unless it is about all.
+    #[inline]
+    pub fn key(&self) -> Option<&'a [u8]> {
+        match *self {
+            Self::Put(Entry { key, .. }) | Self::Patch(Patch { key, .. }) | Self::Delete(key) => {
+                Some(key)
+            }
+            Self::Clear => None,
+        }
+    }
+
     /// Appends the record to `to`.
     pub fn write(&self, to: &mut Vec<u8>) {
         match self {

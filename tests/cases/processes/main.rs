@@ -11,6 +11,7 @@ mod clients;
 mod clients_under_change;
 mod crash;
 mod dev;
+mod disk;
 mod doors;
 mod evict;
 mod foreign;

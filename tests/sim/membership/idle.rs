@@ -40,7 +40,7 @@ struct Idle {
 impl Idle {
     /// Nodes around the cores of that world.
     fn new(world: &mut World) -> Self {
-        let config = NodeConfig { down_grace: seconds(30) };
+        let config = NodeConfig { has_disk: false, down_grace: seconds(30) };
         let now = world.now;
         let node = |node: &mut super::world::Node| {
             let gossip = node.gossip.take().expect("every node runs");

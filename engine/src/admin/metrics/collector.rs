@@ -39,6 +39,7 @@ impl NodeCollector {
         self.connections(&status, &mut to);
         self.shards(&mut to);
         self.slots(&mut to);
+        super::disk::log(&self.shared, &mut to);
         cluster(&status, &mut to);
         gossip(&status.counts.gossip, &mut to);
         to

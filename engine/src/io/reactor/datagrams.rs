@@ -23,6 +23,7 @@ impl Reactor {
         let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
         for _ in 0..DATAGRAMS_MAX {
             match self.sockets.gossip.recv_from(&mut buffer) {
+                Ok(_) if self.reads_log() => {}
                 Ok((bytes, from)) => {
                     // Read anew: a support must not seem to begin before it was asked for.
                     let now = self.clock.now().moment;
@@ -49,15 +50,16 @@ impl Reactor {
     }
 }
 
-/// Gossip as configured, and the names of its seeds.
+/// Gossip as configured, and the names of its seeds. `on_disk` is the cluster of a data directory.
 pub(super) fn gossip(
     config: &Config,
     me: NodeId,
+    on_disk: Option<ClusterId>,
     now: Now,
 ) -> Result<(Gossip, Vec<String>), ServeError> {
     let fresh = ClusterId(clock::random_u128());
     let (start, seeds) = match &config.start {
-        Start::Create => (GossipStart::Create(fresh), Vec::new()),
+        Start::Create => (GossipStart::Create(on_disk.unwrap_or(fresh)), Vec::new()),
         Start::Join { seeds, expect } => {
             let expect = expect.unwrap_or(0) as u16;
             (GossipStart::Join { expect, cluster_if_created: fresh }, seeds.clone())
@@ -79,7 +81,11 @@ pub(super) fn gossip(
         features: features::SPOKEN,
     };
     let seed = clock::random_u128() as u64;
-    let gossip = Gossip::new(me, start, GossipConfig::default(), now.moment, seed)
-        .map_err(ServeError::Gossip)?;
+    let mut rules = GossipConfig::default();
+    if on_disk.is_some() {
+        // Its log would not know what others make of its slots.
+        rules.members_max = 1;
+    }
+    let gossip = Gossip::new(me, start, rules, now.moment, seed).map_err(ServeError::Gossip)?;
     Ok((gossip, seeds))
 }

@@ -24,7 +24,7 @@ use crate::shard::slots::plain::{Call, Siblings, run_at_sibling};
 use crate::shard::stream::StreamKey;
 use crate::shard::stream::inbox::Inbox;
 use crate::shard::task;
-use crate::shard::task::{Ask, Queued, Split, TRANSACTION_BYTES_MAX, Task};
+use crate::shard::task::{Ask, Queued, Split, TRANSACTION_BYTES_MAX, Task, Transaction};
 
 /// A command that is not plain.
 pub(crate) struct Invocation<'a> {
@@ -182,6 +182,10 @@ impl Clients {
         };
         if !session.authenticated && !command.flags.contains(Flags::NO_AUTH) {
             return self.deny(key, "NOAUTH Authentication required.");
+        }
+        if around.context.reads_log() && !command.flags.contains(Flags::LOADING) {
+            session.transaction.iter_mut().for_each(Transaction::fail);
+            return self.deny(key, "LOADING this node is reading its keys from disk");
         }
         if !session.admits(outbox.unsent_bytes(), self.requests.are_crowded()) {
             return Fate::Waits;

@@ -207,6 +207,11 @@ impl Clients {
         self.pause = Some(ClientPause::over(self.pause, until, all));
     }
 
+    /// Writes wait until then, unless something waits already.
+    pub(crate) fn hold_writes(&mut self, until: Moment) {
+        self.pause.get_or_insert(ClientPause::over(None, until, false));
+    }
+
     /// What waited for the end of the pause goes on.
     pub(crate) fn unpause(&mut self, context: &Context) {
         if self.pause.take().is_none() {

@@ -31,8 +31,8 @@ pub(crate) fn get(context: &Context, args: &Args<'_>, door: Door, reply: &mut Re
 fn all(context: &Context, door: Door) -> Vec<(&'static str, Vec<u8>)> {
     let Context { settings, memory, slowlog, .. } = context;
     let text = |value: &str| value.as_bytes().to_vec();
-    vec![
-        ("appendonly", text("no")),
+    let mut all = vec![
+        ("appendonly", text(if settings.disk.is_some() { "yes" } else { "no" })),
         ("cluster-enabled", text(if door == Door::Cluster { "yes" } else { "no" })),
         ("databases", text("1")),
         ("latency-monitor-threshold", text("0")),
@@ -46,7 +46,12 @@ fn all(context: &Context, door: Door) -> Vec<(&'static str, Vec<u8>)> {
         ("slowlog-log-slower-than", text(&slowlog.slower_than_micros.to_string())),
         ("slowlog-max-len", text(&slowlog.entries_max().to_string())),
         ("timeout", text("0")),
-    ]
+    ];
+    if let Some(disk) = &settings.disk {
+        all.push(("appendfsync", text(disk.sync.redis_name())));
+        all.push(("dir", disk.path.as_os_str().as_encoded_bytes().to_vec()));
+    }
+    all
 }
 
 impl Dialogue<'_> {

@@ -172,9 +172,9 @@ fn human(bytes: u64) -> String {
 }
 
 fn persistence(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
-    line(text, format_args!("loading:{}", u8::from(context.is_loading())));
-    line(text, format_args!("rdb_bgsave_in_progress:0"));
-    line(text, format_args!("aof_enabled:0"));
+    for (name, value) in super::persistence::fields(context) {
+        line(text, format_args!("{name}:{value}"));
+    }
 }
 
 fn stats(&Subject { context, baseline, .. }: &Subject<'_>, text: &mut String) {

@@ -11,7 +11,7 @@ const NO_SAVE: &str = "ERR SHUTDOWN SAVE is not supported: nothing is kept on di
 
 impl Dialogue<'_> {
     pub(super) fn shutdown(&mut self, args: &Args<'_>) {
-        match allowed(args) {
+        match allowed(args, self.around.context.settings.disk.is_some()) {
             Ok(()) => {
                 // No reply: like that of Redis, the connection ends.
                 self.around.context.actions.push_back(Action::Stop);
@@ -22,8 +22,8 @@ impl Dialogue<'_> {
     }
 }
 
-/// NOW and FORCE are about disks and copies that are not there: they change nothing.
-fn allowed(args: &Args<'_>) -> Result<(), &'static str> {
+/// NOW and FORCE change nothing. Nor do SAVE and NOSAVE where there is a log: it is synced.
+fn allowed(args: &Args<'_>, has_disk: bool) -> Result<(), &'static str> {
     let (mut save, mut no_save, mut abort) = (false, false, false);
     for word in args.iter().skip(1) {
         match word.to_ascii_lowercase().as_slice() {
@@ -38,7 +38,7 @@ fn allowed(args: &Args<'_>) -> Result<(), &'static str> {
         (true, _, _) if args.len() > 2 => Err(SYNTAX),
         (_, true, true) => Err(SYNTAX),
         (true, ..) => Err(NO_ABORT),
-        (_, true, _) => Err(NO_SAVE),
+        (_, true, _) if !has_disk => Err(NO_SAVE),
         _ => Ok(()),
     }
 }

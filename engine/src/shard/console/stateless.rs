@@ -5,7 +5,7 @@ use piccolo_schema::ids::Slot;
 use super::cluster::DISABLED;
 use super::dialogue::Dialogue;
 use super::info::Subject;
-use super::{config, info, latency};
+use super::{config, info, latency, persistence};
 use crate::command;
 use crate::command::SessionCommand;
 use crate::resp::{Args, Reply, number};
@@ -14,7 +14,6 @@ use crate::shard::context::settings::Acks;
 
 /// Clients and health checks know the first word, and try again.
 const LOADING: &str = "LOADING this node has not found its cluster yet";
-const NO_DISK: &str = "ERR WAITAOF cannot be used: no appendonly file is kept here";
 
 impl Dialogue<'_> {
     /// Answers that depend on no connection: these may stand in a transaction, too.
@@ -59,7 +58,10 @@ impl Dialogue<'_> {
                 };
                 wait(args, copies, reply);
             }
-            SessionCommand::WaitAof => reply.error(NO_DISK),
+            SessionCommand::WaitAof => persistence::wait_aof(&self.around.context, args, reply),
+            SessionCommand::LastSave => {
+                reply.integer(persistence::last_save(&self.around.context) as i64);
+            }
             // Nobody is ever sent here by ASK, and every copy that answers is the leader.
             SessionCommand::Readonly | SessionCommand::Readwrite | SessionCommand::Asking => {
                 match door {

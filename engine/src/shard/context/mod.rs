@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
-use piccolo_schema::time::{Moment, Now};
+use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 use crate::measures::counters::{Counters, Proto, Shared};
 use crate::measures::pulse::Pulse;
@@ -33,6 +33,7 @@ pub(crate) struct Context {
     pub(crate) hasher: KeyHasher,
     pub(crate) now: Now,
     pub(crate) began: Moment,
+    pub(crate) began_wall: UnixMillis,
     pub(crate) members: Arc<Members>,
     pub(crate) wish: Arc<Wish>,
     pub(crate) settings: Settings,
@@ -59,9 +60,10 @@ impl Context {
             hasher: KeyHasher::new(ClusterId::NONE),
             now,
             began: now.moment,
+            began_wall: now.wall,
             members: Arc::default(),
             wish: Arc::default(),
-            settings: Settings { limits, password, doors: Doors::default(), acks },
+            settings: Settings { limits, password, doors: Doors::default(), acks, disk: None },
             memory: MemoryLimit { node_bytes_max: memory_max, policy, ..MemoryLimit::default() },
             counters: Counters::default(),
             slowlog: Slowlog::new(index, shards),
@@ -80,6 +82,11 @@ impl Context {
     /// Whether the node looks for its cluster yet: what Redis says while it reads its files.
     pub(crate) fn is_loading(&self) -> bool {
         !self.cluster.is_some()
+    }
+
+    /// Whether the node reads its log yet.
+    pub(crate) fn reads_log(&self) -> bool {
+        self.is_loading() && self.settings.disk.is_some()
     }
 
     /// Takes in who is there, and returns who was.

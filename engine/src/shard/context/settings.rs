@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::disk::DiskSettings;
 use crate::resp::parse::Limits;
 use crate::store::Policy;
 
@@ -15,6 +16,7 @@ pub(crate) struct Settings {
     pub(crate) password: Option<Vec<u8>>,
     pub(crate) doors: Doors,
     pub(crate) acks: Acks,
+    pub(crate) disk: Option<DiskSettings>,
 }
 
 impl Settings {

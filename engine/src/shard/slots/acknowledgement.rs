@@ -1,5 +1,5 @@
-//! When a write is acknowledged: its reply waits at a gate until what it depends on is committed.
-//! So does that of a read which has seen such a write.
+//! When a write is acknowledged: its reply waits at a gate until what it depends on is committed,
+//! and with `--sync always` on disk. So does that of a read which has seen such a write.
 //!
 //! Almost every write waits for a moment, each in another slot. So all slots of a shard share one
 //! piece of memory, which stays in the processor's caches, and each holds only where its own
@@ -10,6 +10,7 @@ use piccolo_schema::ids::{Term, Version};
 use slab::Slab;
 use smallvec::SmallVec;
 
+use super::durability::Durability;
 use crate::shard::around::Around;
 use crate::shard::context::settings::Acks;
 use crate::shard::mesh::work::Asker;
@@ -17,9 +18,11 @@ use crate::shard::mesh::work::Asker;
 /// The version that must be committed before anybody is told what was just executed in a slot, if
 /// it is not yet.
 #[inline]
-pub(super) fn awaited(group: &Group, acks: Acks) -> Option<Version> {
+pub(super) fn awaited(group: &Group, acks: Acks, disk: Option<&Durability>) -> Option<Version> {
     let last = group.last();
-    (acks == Acks::Majority && group.committed() < last).then_some(last)
+    let lacks_copies = !group.is_alone() && acks == Acks::Majority && group.committed() < last;
+    let lacks_disk = disk.is_some_and(|disk| disk.unsynced.contains(group.slot()));
+    (lacks_copies || lacks_disk).then_some(last)
 }
 
 /// The reply to a write is a word or a number.

@@ -1,11 +1,13 @@
 //! Every change of a slot's entries passes here, in the order of the slot and with its version: at
-//! a leader, whichever shard has executed it, and at a follower. This is where a log listens, or
+//! a leader, whichever shard has executed it, and at a follower. This is where the log listens, and
 //! whoever watches changes.
 
 use std::fmt::Debug;
 
 use piccolo_schema::ids::{Era, Slot, Version};
 
+use super::durability::Durability;
+use crate::disk::journal::SlotState;
 use crate::keyspace::Changes;
 use crate::store::SlotTable;
 
@@ -49,23 +51,47 @@ pub trait ChangeListener: Debug + Send {
 /// Those who listen to the changes of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeFeed {
+    pub(crate) disk: Option<Box<Durability>>,
     listeners: Vec<Box<dyn ChangeListener>>,
+    is_heard: bool,
 }
 
 impl ChangeFeed {
     pub(crate) fn listen(&mut self, listener: Box<dyn ChangeListener>) {
         self.listeners.push(listener);
+        self.is_heard = true;
+    }
+
+    /// Has every change go to the disk.
+    pub(crate) fn log_to(&mut self, disk: Durability) {
+        (self.disk, self.is_heard) = (Some(Box::new(disk)), true);
+    }
+
+    /// Whether a command may be answered without a look at the disk.
+    #[inline]
+    pub(super) fn is_plain(&self, slot: Slot, writes: bool) -> bool {
+        self.disk.as_ref().is_none_or(|disk| disk.is_plain(slot, writes))
     }
 
     /// Whether anybody listens. If not, a slot without followers writes no records.
     #[inline]
     pub(super) fn is_heard(&self) -> bool {
-        !self.listeners.is_empty()
+        self.is_heard
     }
 
     /// Tells a change to everybody who listens.
     #[inline]
     pub(super) fn publish(&mut self, change: &SlotChange<'_>) {
+        if let Some(disk) = &mut self.disk {
+            let SlotChange { slot, era, version, delta } = *change;
+            let ticket = match delta {
+                Delta::Records(records) => disk.journal.change(slot, version, records),
+                Delta::Whole(table) => {
+                    disk.journal.replace(&SlotState { slot, era, last: version, table })
+                }
+            };
+            disk.noted(ticket, slot, version);
+        }
         for listener in &mut self.listeners {
             listener.changed(change);
         }

@@ -50,8 +50,8 @@ impl Slots {
             self.publish_recorded(place, version);
             self.spread(around, place);
         }
-        let group = self.seats[place].group.as_ref().filter(|_| !alone)?;
-        awaited(group, around.context.settings.acks)
+        let group = self.seats[place].group.as_ref()?;
+        awaited(group, around.context.settings.acks, self.feed.disk.as_deref())
     }
 
     /// A slot without followers has changed: that is committed.

@@ -10,6 +10,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Now;
 
 use super::Slots;
+use super::durability::Durability;
 use super::seat::Seat;
 use crate::command::Command;
 use crate::command::run::run_command;
@@ -80,7 +81,11 @@ impl Slots {
             // Room is made by who has the whole shard.
             return false;
         }
-        let changes = self.feed.is_heard().then_some(&mut self.scratch.changes);
+        let changes = match self.feed.is_heard() {
+            false => None,
+            true if self.feed.is_plain(call.slot, writes) => Some(&mut self.scratch.changes),
+            true => return false,
+        };
         let dirty = table.run_led(&mut counters.tally, call.slot, |table| {
             let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
                 .with_value_bytes_max(memory.value_bytes_max)
@@ -108,7 +113,8 @@ impl Slots {
         writes: bool,
     ) -> Option<usize> {
         let place = (self.shard_of(slot) == context.index).then(|| self.place(slot))?;
-        self.seats[place].is_plain(writes, context.now, &context.members).then_some(place)
+        let is_plain = self.seats[place].is_plain(writes, context.now, &context.members);
+        (is_plain && self.feed.is_plain(slot, writes)).then_some(place)
     }
 }
 
@@ -128,7 +134,11 @@ pub(crate) fn run_at_sibling(
             context.counters.tally.leads().contains(call.slot) && context.cluster == asker.cluster;
         // Either may have looked at the clock later.
         let now = if context.now.moment > asker.now.moment { context.now } else { asker.now };
-        let ran = led && slots.run_plain(context, slots.place(call.slot), now, call, reply);
+        // A change must not lie in the journal for as long as its shard sleeps.
+        let is_logged = |disk: &Durability| disk.journal.is_gathering() || !call.command.is_write();
+        let ran = led
+            && slots.feed.disk.as_deref().is_none_or(is_logged)
+            && slots.run_plain(context, slots.place(call.slot), now, call, reply);
         // Who is answered may ask how many keys there are, and the shard may have no turn for a
         // while. A read may have met a key that had ended.
         context.published().publish_held(&context.counters);

@@ -11,8 +11,7 @@ use super::plain::{Sibling, Siblings};
 use crate::resp::Args;
 use crate::resp::parse::{Parsed, Parser};
 use crate::shard::context::Context;
-use crate::store::record::{Patch, Record};
-use crate::store::{Entry, prefetch, record};
+use crate::store::{prefetch, record};
 
 impl Slots {
     /// Asks the processor for what is under these hashes in the slots at these places, one step
@@ -94,12 +93,7 @@ impl Slots {
         let key = |message: &SlotMessage| {
             let Body::Append { changes, .. } = &message.body else { return None };
             let ChangeKind::Data(records) = &changes.first()?.kind else { return None };
-            let key = match record::read(records).ok()??.0 {
-                Record::Put(Entry { key, .. })
-                | Record::Patch(Patch { key, .. })
-                | Record::Delete(key) => key,
-                Record::Clear => return None,
-            };
+            let key = record::read(records).ok()??.0.key()?;
             Some((self.place(message.slot), context.hasher.hash(key)))
         };
         let keys: Vec<(usize, u64)> = messages.iter().filter_map(|(_, m)| key(m)).collect();

@@ -50,8 +50,18 @@ impl Slots {
 
     /// Begins a slot with nothing, as its only voter.
     pub(crate) fn begin(&mut self, around: &mut Around, slot: Slot, before: Option<(Era, Term)>) {
+        self.begin_at(around, slot, Version::origin(around.context.now.wall), before);
+    }
+
+    /// Begins a slot whose changes are numbered from `origin` on.
+    pub(super) fn begin_at(
+        &mut self,
+        around: &mut Around,
+        slot: Slot,
+        origin: Version,
+        before: Option<(Era, Term)>,
+    ) {
         let place = self.place(slot);
-        let origin = Version::origin(around.context.now.wall);
         self.seats[place].group =
             Some(Box::new(Group::create(around.context.me, slot, origin, before)));
         self.marks.changed.insert(slot);

@@ -127,6 +127,12 @@ impl Slots {
         body: &[u8],
         reply: &mut Reply<'_>,
     ) -> Option<Version> {
+        if let Some(disk) = &self.feed.disk
+            && let Some(trouble) = disk.refusal(self.slot_at(place), kind, body)
+        {
+            reply.error(&trouble.to_string());
+            return None;
+        }
         let refusal = self.refusal(around, place, body.len());
         let mut spans = std::mem::take(&mut self.scratch.spans);
         let awaited = self.change(around, place, |keyspace| {

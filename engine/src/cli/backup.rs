@@ -1,0 +1,60 @@
+//! `piccolo backup`: a checked copy of a data directory, on which a node can be started.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use piccolo_program::open_files;
+
+use super::error::CliError;
+use super::units::bytes;
+use crate::disk::DiskError;
+use crate::disk::backup::Backup;
+use crate::io::Folder;
+
+/// Segments that are held open at most: 8 TiB of log.
+const FILES_MAX: u64 = 1 << 16;
+
+/// What to copy, and where to.
+#[derive(Args, Debug, Clone)]
+pub struct BackupFlags {
+    /// A new or empty directory for the copy
+    #[arg(value_name = "DEST")]
+    pub target: PathBuf,
+    /// The data directory to copy; its node may run
+    #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// If the log is damaged, copy what lies before that: all behind it is lost
+    #[arg(long)]
+    pub up_to_damage: bool,
+}
+
+/// Checks the log, copies it, and says how to start a node on the copy.
+///
+/// # Errors
+///
+/// The directory is no node's or is damaged, the target is not empty, or a disk fails.
+pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
+    let BackupFlags { target, data_dir, up_to_damage } = flags;
+    let failed = |path: &Path, error| CliError::Disk { path: path.to_owned(), error };
+    if target.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(failed(target, DiskError::Occupied));
+    }
+    if !data_dir.is_dir() {
+        return Err(failed(data_dir, DiskError::Unused));
+    }
+    // If there are too few for this log, opening it says so.
+    drop(open_files::raise(FILES_MAX));
+    let mut source = Folder::to_read(data_dir);
+    let mut backup = Backup::check(&mut source).map_err(|error| failed(data_dir, error))?;
+    if let Some(damage) = backup.damage.take_if(|_| !up_to_damage) {
+        return Err(failed(data_dir, damage));
+    }
+    let copied = Folder::lock(target).and_then(|mut copy| Ok(backup.copy(&mut source, &mut copy)?));
+    let copied = bytes(copied.map_err(|error| failed(target, error))?);
+    let (name, target) = (&backup.node.name, target.display());
+    let short = if backup.damage.is_some() { "; WHAT LAY BEHIND THE DAMAGE IS NOT" } else { "" };
+    writeln!(out, "{copied} of the log of {name} are checked and copied{short}")
+        .and_then(|()| writeln!(out, "to restore it, start a node with --data-dir {target}"))
+        .map_err(CliError::Output)
+}

@@ -1,0 +1,77 @@
+//! A copy of a data directory, whether its node runs or not.
+//!
+//! Segments only grow, and one that is open can be read though the node removes it. So the copy is
+//! the log as it was in the moment in which they were opened, and the node need not know.
+
+use std::io;
+
+use super::directory::Directory;
+use super::error::DiskError;
+use super::node_file::NodeFile;
+use super::reader::Reader;
+use super::segment::name_of;
+
+/// Bytes that are copied at once.
+const COPY_BYTES: u64 = 1 << 20;
+
+/// A log that is checked, and held open to be copied.
+#[derive(Debug)]
+pub(crate) struct Backup {
+    pub(crate) node: NodeFile,
+    reader: Reader,
+    /// What ends it before its end.
+    pub(crate) damage: Option<DiskError>,
+}
+
+impl Backup {
+    /// Opens a log and checks every block of it.
+    pub(crate) fn check(source: &mut impl Directory) -> Result<Self, DiskError> {
+        let (node, mut reader) = loop {
+            let node = NodeFile::read(source)?.ok_or(DiskError::Unused)?;
+            let reader = Reader::open(source, &node)?;
+            // Else a rewrite has just ended, and taken segments with it.
+            if NodeFile::read(source)?.is_some_and(|again| again.segments == node.segments) {
+                break (node, reader);
+            }
+        };
+        let has_any = !reader.segments.is_empty();
+        let damage = loop {
+            match reader.next(source) {
+                Ok(Some(_)) => {}
+                Ok(None) => break None,
+                Err(error) if error.is_damage() && has_any => {
+                    break Some(error);
+                }
+                Err(error) => return Err(error),
+            }
+        };
+        Ok(Self { node, reader, damage })
+    }
+
+    /// Copies all blocks that are right, and waits until they are on disk. Returns their bytes.
+    pub(crate) fn copy(
+        &mut self,
+        source: &mut impl Directory,
+        target: &mut impl Directory,
+    ) -> io::Result<u64> {
+        let Reader { segments, place: last, at: end, .. } = &self.reader;
+        let (mut buffer, mut copied) = (vec![0; COPY_BYTES as usize], 0);
+        for (place, found) in segments.iter().enumerate().take(last + 1) {
+            let name = name_of(found.head.number);
+            let bytes = if place == *last { *end } else { found.bytes };
+            for at in (0..bytes).step_by(buffer.len()) {
+                let part = &mut buffer[..COPY_BYTES.min(bytes - at) as usize];
+                source.read(&name, at, part)?;
+                target.write(&name, at, part)?;
+            }
+            target.sync(&name)?;
+            target.close(&name);
+            source.close(&name);
+            (copied, self.node.segments.end) = (copied + bytes, found.head.number + 1);
+        }
+        // Last of all: no node starts on a copy that was broken off.
+        target.sync_names()?;
+        self.node.write(target)?;
+        Ok(copied)
+    }
+}

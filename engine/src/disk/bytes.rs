@@ -1,0 +1,58 @@
+//! Numbers and checks as files have them: little-endian.
+
+use rapidhash::v3::{RapidSecrets, rapidhash_v3_seeded};
+
+/// The check of `bytes`. Its results never change.
+pub(super) fn check(bytes: &[u8], seed: u64) -> u64 {
+    rapidhash_v3_seeded(bytes, &RapidSecrets::seed_cpp(seed))
+}
+
+/// Bytes that are taken from the front; `None` where too few are left.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+
+impl<'a> Fields<'a> {
+    #[inline]
+    pub(super) fn bytes(&mut self, count: usize) -> Option<&'a [u8]> {
+        self.0.split_off(..count)
+    }
+
+    #[inline]
+    fn array<const BYTES: usize>(&mut self) -> Option<[u8; BYTES]> {
+        self.bytes(BYTES)?.try_into().ok()
+    }
+
+    pub(super) fn u8(&mut self) -> Option<u8> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    pub(super) fn u16(&mut self) -> Option<u16> {
+        self.array().map(u16::from_le_bytes)
+    }
+
+    pub(super) fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    pub(super) fn u64(&mut self) -> Option<u64> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    pub(super) fn u128(&mut self) -> Option<u128> {
+        self.array().map(u128::from_le_bytes)
+    }
+
+    /// Bytes behind their number.
+    #[inline]
+    pub(super) fn counted(&mut self) -> Option<&'a [u8]> {
+        let count = self.u32()?;
+        self.bytes(count as usize)
+    }
+}
+
+/// Appends bytes behind their number.
+#[inline]
+pub(super) fn write_counted(bytes: &[u8], to: &mut Vec<u8>) {
+    to.extend((bytes.len() as u32).to_le_bytes());
+    to.extend_from_slice(bytes);
+}

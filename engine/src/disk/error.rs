@@ -1,0 +1,80 @@
+//! Why a data directory cannot be used.
+
+use std::io;
+
+/// The format that is written, and the newest that is read.
+pub(super) const FORMAT: u16 = 1;
+
+const WAY_OUT: &str = "start the node on a backup, or on what `piccolo backup --up-to-damage` \
+                       saves of this directory";
+
+/// Why a data directory cannot be used, in one line that says what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum DiskError {
+    /// The system refused or failed.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    /// The process may not use it.
+    #[error(
+        "{error}: it belongs to user {owner}, and this process runs as user {user}; name a \
+         directory that this user may write to"
+    )]
+    Forbidden {
+        /// What the system said.
+        error: io::Error,
+        /// Of the directory, or of the nearest one above it that there is.
+        owner: u32,
+        /// Of the process.
+        user: u32,
+    },
+    /// Another process has it, which has left this as its id.
+    #[error("in use by process {0}: end that one, or give each node a directory of its own")]
+    InUse(String),
+    /// It is that of the node with this name.
+    #[error("belongs to the node {0}: leave --name out, or name another directory")]
+    OtherNode(String),
+    /// The node stops, and its last changes could not be written.
+    #[error("the last writes are lost: {0}")]
+    Unsaved(io::Error),
+    /// Something lies where a copy is to go.
+    #[error("is not empty: name a new directory")]
+    Occupied,
+    /// No node has used it.
+    #[error("no node keeps its keys there: name the --data-dir of one")]
+    Unused,
+    /// A later version has written it.
+    #[error("has format {0}, and this version reads up to {FORMAT}: run the one that wrote it")]
+    Newer(u16),
+    /// Neither copy of the file `node` can be read.
+    #[error("`node` and `node.copy` are missing or damaged: start the node on a backup")]
+    NodeFile,
+    /// The file of this name is not there.
+    #[error("{0} is missing: put it back, or {WAY_OUT}")]
+    Missing(String),
+    /// The file of this name belongs elsewhere.
+    #[error("{0} is of another cluster, or was renamed: put the right one back, or {WAY_OUT}")]
+    Foreign(String),
+    /// What was on disk once is not any more.
+    #[error("{file} is damaged at byte {at}: {WAY_OUT}")]
+    Damaged {
+        /// Its name.
+        file: String,
+        /// Where the first block begins that is wrong.
+        at: u64,
+    },
+    /// A block is whole, and makes no sense.
+    #[error("holds a change that this version cannot apply: run the one that wrote it")]
+    Senseless,
+}
+
+impl DiskError {
+    /// Whether another try may go better though nobody does anything.
+    pub fn may_pass(&self) -> bool {
+        matches!(self, Self::Io(_) | Self::Unsaved(_) | Self::InUse(_))
+    }
+
+    /// Whether all that was read before it is right.
+    pub(super) fn is_damage(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Foreign(_) | Self::Damaged { .. })
+    }
+}

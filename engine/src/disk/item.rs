@@ -1,0 +1,85 @@
+//! What blocks hold: changes of slots, and now and then a slot as a whole, an *image*.
+
+use piccolo_schema::ids::{Era, Slot, Version};
+
+use super::bytes::{Fields, write_counted};
+
+const CHANGE: u8 = 1;
+const IMAGE_BEGINS: u8 = 2;
+const PIECE: u8 = 3;
+const IMAGE_ENDS: u8 = 4;
+/// The only one that there is.
+const DATABASE: u8 = 0;
+
+/// What is said of one slot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum LogItem<'a> {
+    Change {
+        version: Version,
+        records: &'a [u8],
+    },
+    /// Unless it `replaces` what the slot held, it only repeats that, so that old segments can go.
+    ImageBegins {
+        replaces: bool,
+    },
+    /// The next entries. From here on changes of keys whose hash is below `cursor` are the image's.
+    Piece {
+        cursor: u64,
+        records: &'a [u8],
+    },
+    ImageEnds {
+        era: Era,
+        last: Version,
+    },
+}
+
+impl<'a> LogItem<'a> {
+    #[inline]
+    pub(super) fn write(&self, slot: Slot, to: &mut Vec<u8>) {
+        let [low, high] = slot.number().to_le_bytes();
+        let mut begin = |kind| to.extend([kind, low, high, DATABASE]);
+        match *self {
+            Self::Change { version, records } => {
+                begin(CHANGE);
+                to.extend(version.packed().to_le_bytes());
+                write_counted(records, to);
+            }
+            Self::ImageBegins { replaces } => {
+                begin(IMAGE_BEGINS);
+                to.push(replaces.into());
+            }
+            Self::Piece { cursor, records } => {
+                begin(PIECE);
+                // Its second half is the place within a value, and every value is whole.
+                to.extend(u128::from(cursor).to_le_bytes());
+                write_counted(records, to);
+            }
+            Self::ImageEnds { era, last } => {
+                begin(IMAGE_ENDS);
+                to.extend(era.0.to_le_bytes());
+                to.extend(last.packed().to_le_bytes());
+            }
+        }
+    }
+
+    /// Takes the next one; `None` if that is none.
+    #[inline]
+    pub(super) fn read(from: &mut Fields<'a>) -> Option<(Slot, Self)> {
+        let (kind, slot) = (from.u8()?, Slot::new(from.u16()?)?);
+        from.u8().filter(|database| *database == DATABASE)?;
+        let item = match kind {
+            CHANGE => {
+                Self::Change { version: Version::unpacked(from.u64()?), records: from.counted()? }
+            }
+            IMAGE_BEGINS => Self::ImageBegins { replaces: from.u8()? != 0 },
+            PIECE => {
+                Self::Piece { cursor: from.u128()?.try_into().ok()?, records: from.counted()? }
+            }
+            IMAGE_ENDS => {
+                Self::ImageEnds { era: Era(from.u64()?), last: Version::unpacked(from.u64()?) }
+            }
+            _ => return None,
+        };
+        Some((slot, item))
+    }
+}

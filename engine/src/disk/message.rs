@@ -1,0 +1,75 @@
+//! What shards and the writer of the log tell each other.
+
+use piccolo_schema::time::UnixMillis;
+
+use super::segment::BLOCK_HEAD_BYTES;
+
+/// What one shard did in a moment, on its way to the disk.
+#[derive(Debug)]
+pub(crate) struct Block {
+    /// Room for its head, then its items.
+    pub(super) bytes: Vec<u8>,
+    pub(super) item_bytes: usize,
+    /// Those of them that are images.
+    pub(super) image_bytes: usize,
+    pub(super) wall: UnixMillis,
+    pub(super) shard: u16,
+    /// The shard's own number for it, from 1.
+    pub(super) ticket: u64,
+    /// With it the shard has written an image of each of its slots, in the present rewrite.
+    pub(super) ends_rewrite: bool,
+}
+
+impl Block {
+    /// One without items, and with memory for so many bytes of them.
+    pub(super) fn new(shard: u16, ticket: u64, capacity: usize) -> Self {
+        let mut bytes = Vec::with_capacity(BLOCK_HEAD_BYTES + capacity);
+        bytes.resize(BLOCK_HEAD_BYTES, 0);
+        Self {
+            bytes,
+            item_bytes: 0,
+            image_bytes: 0,
+            wall: UnixMillis(0),
+            shard,
+            ticket,
+            ends_rewrite: false,
+        }
+    }
+}
+
+/// How far the disk is, for one shard. The latest says all.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct DiskNews {
+    /// The ticket of its last block that is on disk.
+    pub(super) synced: u64,
+    /// How many rewrites have begun: for each one it is to write an image of every slot.
+    pub(super) rewrites: u64,
+    pub(super) trouble: Option<DiskTrouble>,
+}
+
+/// Why writes are refused, as a client is told.
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum DiskTrouble {
+    #[error("MISCONF the disk of this node has not answered for seconds. Nothing was changed.")]
+    Late,
+    /// What is left is needed to make room.
+    #[error("MISCONF the disk of this node is full: free some room. Nothing was changed.")]
+    Full,
+    /// Nothing is left.
+    #[error("MISCONF the disk of this node is full: free some room. Nothing was changed.")]
+    Exhausted,
+    #[error("MISCONF the disk of this node fails: its log says how. Nothing was changed.")]
+    Failed,
+}
+
+impl DiskTrouble {
+    /// Its number in the metrics; 0 is none.
+    pub(crate) fn state(self) -> u64 {
+        match self {
+            Self::Late => 1,
+            Self::Full | Self::Exhausted => 2,
+            Self::Failed => 3,
+        }
+    }
+}

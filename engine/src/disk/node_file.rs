@@ -1,0 +1,110 @@
+//! The file `node`: whose directory it is, and which segments count.
+//!
+//! It is written in place, so that it needs no room when room is to be made, and twice, so that one
+//! copy is whole whenever the power goes.
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+
+use piccolo_schema::ids::ClusterId;
+
+use super::bytes::{Fields, check, write_counted};
+use super::directory::Directory;
+use super::error::{DiskError, FORMAT};
+use super::segment;
+
+const MAGIC: &[u8] = b"PICONODE";
+const COPIES: [&str; 2] = ["node", "node.copy"];
+/// Bytes of a copy that are looked at.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// What the file says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct NodeFile {
+    pub(crate) cluster: ClusterId,
+    pub(crate) name: String,
+    /// Their numbers. Others are left over from a deletion, or have no block yet.
+    pub(super) segments: Range<u64>,
+    /// The copy that is written first: while it may be broken, the other one must stay whole.
+    doubtful: usize,
+}
+
+impl NodeFile {
+    /// Reads it; or writes that of a node with this cluster and name, which has kept nothing yet.
+    pub(crate) fn read_or_create(
+        directory: &mut impl Directory,
+        cluster: ClusterId,
+        name: &str,
+    ) -> Result<Self, DiskError> {
+        if let Some(node) = Self::read(directory)? {
+            return Ok(node);
+        }
+        let mut node = Self { cluster, name: name.to_owned(), segments: 1..1, doubtful: 0 };
+        node.write(directory)?;
+        Ok(node)
+    }
+
+    /// Reads it; `None` if no node has used the directory.
+    pub(crate) fn read(directory: &mut impl Directory) -> Result<Option<Self>, DiskError> {
+        for (copy, name) in COPIES.into_iter().enumerate() {
+            let mut bytes = match directory.open(name) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                length => vec![0; length?.min(FILE_BYTES_MAX) as usize],
+            };
+            directory.read(name, 0, &mut bytes)?;
+            match content(&bytes) {
+                Some((FORMAT, fields)) => {
+                    return Self::parse(fields, 1 - copy).map(Some).ok_or(DiskError::NodeFile);
+                }
+                Some((format, _)) => return Err(DiskError::Newer(format)),
+                None => {}
+            }
+        }
+        let is_used = directory.names()?.iter().any(|name| segment::number_of(name).is_some());
+        if is_used { Err(DiskError::NodeFile) } else { Ok(None) }
+    }
+
+    fn parse(mut fields: Fields<'_>, doubtful: usize) -> Option<Self> {
+        let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
+        let name = String::from_utf8(fields.counted()?.to_vec()).ok()?;
+        Some(Self { cluster, name, segments, doubtful })
+    }
+
+    /// Syncs the copy that was read: its writer may have been killed before it could.
+    pub(super) fn make_sure(&self, directory: &mut impl Directory) -> io::Result<()> {
+        directory.sync(COPIES[1 - self.doubtful])?;
+        directory.sync_names()
+    }
+
+    /// Writes both copies, and waits until they are on disk.
+    pub(crate) fn write(&mut self, directory: &mut impl Directory) -> io::Result<()> {
+        let Range { start, end } = self.segments;
+        let mut content =
+            [&self.cluster.0.to_le_bytes()[..], &start.to_le_bytes(), &end.to_le_bytes()].concat();
+        write_counted(self.name.as_bytes(), &mut content);
+        let bytes = framed(FORMAT, &content);
+        for _ in COPIES {
+            directory.write(COPIES[self.doubtful], 0, &bytes)?;
+            directory.sync(COPIES[self.doubtful])?;
+            directory.sync_names()?;
+            self.doubtful = 1 - self.doubtful;
+        }
+        Ok(())
+    }
+}
+
+/// A whole file. This frame is that of every format, so that a newer one is told from damage.
+pub(super) fn framed(format: u16, content: &[u8]) -> Vec<u8> {
+    let mut bytes = [MAGIC, &format.to_le_bytes()].concat();
+    write_counted(content, &mut bytes);
+    bytes.extend(check(&bytes, 0).to_le_bytes());
+    bytes
+}
+
+/// Format and content of a file, if it is whole.
+fn content(bytes: &[u8]) -> Option<(u16, Fields<'_>)> {
+    let mut fields = Fields(bytes.strip_prefix(MAGIC)?);
+    let (format, content) = (fields.u16()?, fields.counted()?);
+    let checked = &bytes[..bytes.len() - fields.0.len()];
+    (fields.u64()? == check(checked, 0)).then_some((format, Fields(content)))
+}

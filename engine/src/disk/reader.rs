@@ -1,0 +1,176 @@
+//! The blocks of a log, read in order and checked.
+//!
+//! Only the last segment can have a torn end, since each begins once all before it is on disk. A
+//! bad block anywhere else is damage, and so is one of which a later block says that it was there.
+
+use std::io::{self, ErrorKind};
+
+use super::directory::Directory;
+use super::error::DiskError;
+use super::node_file::NodeFile;
+use super::segment::{
+    ALIGNMENT, BLOCK_HEAD_BYTES, BlockHead, SEGMENT_HEAD_BYTES, SegmentHead, is_whole, name_of,
+};
+
+/// Bytes that are read at once, unless a block has more.
+const WINDOW_BYTES: u64 = 1 << 20;
+
+/// A segment as it was found.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Found {
+    pub(super) head: SegmentHead,
+    pub(super) bytes: u64,
+}
+
+/// Reads a log from its oldest segment on.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    /// Those before the first that is missing, or has a wrong head.
+    pub(super) segments: Vec<Found>,
+    /// What is wrong with that one.
+    flaw: Option<DiskError>,
+    /// The segment that is being read, and where in it the next block begins.
+    pub(super) place: usize,
+    pub(super) at: u64,
+    pub(super) next_block: u64,
+    seed: u64,
+    /// Bytes of that segment, and where in it they begin.
+    window: Vec<u8>,
+    window_at: u64,
+}
+
+impl Reader {
+    /// Opens all segments that count: whatever is written or removed from now on is not seen.
+    pub(crate) fn open(directory: &mut impl Directory, node: &NodeFile) -> Result<Self, DiskError> {
+        let (mut segments, mut flaw) = (Vec::new(), None);
+        for number in node.segments.clone() {
+            match find(directory, node, number) {
+                Ok(found) => segments.push(found),
+                Err(error) if error.is_damage() => {
+                    flaw = Some(error);
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let (next_block, seed) =
+            segments.first().map_or((1, 0), |first| (first.head.first_block, first.head.seed()));
+        let at = SEGMENT_HEAD_BYTES as u64;
+        Ok(Self {
+            segments,
+            flaw,
+            place: 0,
+            at,
+            next_block,
+            seed,
+            window: Vec::new(),
+            window_at: 0,
+        })
+    }
+
+    /// Fails now for what is known to be wrong, and not once all before it is read.
+    pub(crate) fn whole(mut self) -> Result<Self, DiskError> {
+        self.flaw.take().map_or(Ok(self), Err)
+    }
+
+    /// Of all segments.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.segments.iter().map(|found| found.bytes).sum()
+    }
+
+    /// Those that are not read yet; at the end, those of a torn end.
+    pub(crate) fn bytes_left(&self) -> u64 {
+        let left: u64 = self.segments[self.place..].iter().map(|found| found.bytes).sum();
+        left.saturating_sub(self.at)
+    }
+
+    /// The items of the next block; `None` at the end.
+    pub(crate) fn next(
+        &mut self,
+        directory: &mut impl Directory,
+    ) -> Result<Option<&[u8]>, DiskError> {
+        while let Some(next) = self.segments.get(self.place + 1)
+            && next.head.first_block == self.next_block
+        {
+            (self.place, self.at, self.seed) =
+                (self.place + 1, SEGMENT_HEAD_BYTES as u64, next.head.seed());
+            self.window.clear();
+        }
+        let (at, wanted) = (self.at, self.next_block);
+        if let Some(head) = self.block_at(directory, at, |head| head.number == wanted)? {
+            (self.at, self.next_block) = (at + head.block_bytes() as u64, wanted + 1);
+            return Ok(self.look(directory, at + BLOCK_HEAD_BYTES as u64, head.item_bytes)?);
+        }
+        if self.place + 1 < self.segments.len() || self.is_vouched_for(directory)? {
+            return Err(DiskError::Damaged {
+                file: name_of(self.segments[self.place].head.number),
+                at,
+            });
+        }
+        self.flaw.take().map_or(Ok(None), Err)
+    }
+
+    /// Whether a later block says that the next one was on disk.
+    fn is_vouched_for(&mut self, directory: &mut impl Directory) -> io::Result<bool> {
+        let (bad, left) = (self.next_block, self.bytes_left());
+        let vouches = |head: &BlockHead| {
+            head.synced >= bad && head.number - bad <= left / BLOCK_HEAD_BYTES as u64
+        };
+        for at in (self.at..self.at + left).step_by(ALIGNMENT) {
+            if self.block_at(directory, at, vouches)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The head of the block that begins there, if it is a `wanted` one and whole.
+    fn block_at(
+        &mut self,
+        directory: &mut impl Directory,
+        at: u64,
+        wanted: impl FnOnce(&BlockHead) -> bool,
+    ) -> io::Result<Option<BlockHead>> {
+        let head = self.look(directory, at, BLOCK_HEAD_BYTES)?.and_then(BlockHead::read);
+        let Some(head) = head.filter(wanted) else { return Ok(None) };
+        let seed = self.seed;
+        let block = self.look(directory, at, head.block_bytes())?;
+        Ok(block.is_some_and(|block| is_whole(block, seed)).then_some(head))
+    }
+
+    /// So many bytes of the present segment, if it has them.
+    fn look(
+        &mut self,
+        directory: &mut impl Directory,
+        at: u64,
+        bytes: usize,
+    ) -> io::Result<Option<&[u8]>> {
+        let end = at + bytes as u64;
+        let Some(found) = self.segments.get(self.place).filter(|found| end <= found.bytes) else {
+            return Ok(None);
+        };
+        if at < self.window_at || end > self.window_at + self.window.len() as u64 {
+            self.window.resize(bytes.max(WINDOW_BYTES.min(found.bytes - at) as usize), 0);
+            self.window_at = at;
+            directory.read(&name_of(found.head.number), at, &mut self.window)?;
+        }
+        Ok(Some(&self.window[(at - self.window_at) as usize..][..bytes]))
+    }
+}
+
+fn find(directory: &mut impl Directory, node: &NodeFile, number: u64) -> Result<Found, DiskError> {
+    let file = name_of(number);
+    let bytes = match directory.open(&file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Err(DiskError::Missing(file)),
+        bytes => bytes?,
+    };
+    let mut head = vec![0; SEGMENT_HEAD_BYTES.min(bytes as usize)];
+    directory.read(&file, 0, &mut head)?;
+    match SegmentHead::read(&head) {
+        Some(head) if (head.cluster, head.number) == (node.cluster, number) => {
+            Ok(Found { head, bytes })
+        }
+        Some(_) => Err(DiskError::Foreign(file)),
+        None => Err(DiskError::Damaged { file, at: 0 }),
+    }
+}

@@ -1,0 +1,105 @@
+//! One file of the log: a head, then blocks, each what one shard did in a moment.
+
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::time::UnixMillis;
+
+use super::bytes::{Fields, check};
+use super::error::FORMAT;
+
+const MAGIC: &[u8] = b"PICOSLOG";
+/// Not `.log`, which people and their tools delete when a disk is full.
+const ENDING: &str = ".segment";
+pub(super) const SEGMENT_HEAD_BYTES: usize = 72;
+pub(super) const BLOCK_HEAD_BYTES: usize = 40;
+/// Blocks begin at multiples of this, where one can be found again behind damage.
+pub(super) const ALIGNMENT: usize = 8;
+
+/// The name of the segment of this number.
+pub(super) fn name_of(number: u64) -> String {
+    format!("{number:016x}{ENDING}")
+}
+
+/// The number of the segment of this name, if it is one.
+pub(super) fn number_of(name: &str) -> Option<u64> {
+    let number = u64::from_str_radix(name.strip_suffix(ENDING)?, 16).ok()?;
+    (name_of(number) == name).then_some(number)
+}
+
+/// What a segment begins with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct SegmentHead {
+    pub(super) cluster: ClusterId,
+    /// Of the process that wrote it.
+    pub(super) life: NodeId,
+    pub(super) number: u64,
+    /// All blocks before this one were on disk when the segment began. If the one before it has
+    /// more, those do not count.
+    pub(super) first_block: u64,
+}
+
+impl SegmentHead {
+    fn checked(&self) -> Vec<u8> {
+        let ids = [self.cluster.0, self.life.0].map(u128::to_le_bytes);
+        let numbers = [self.number, self.first_block].map(u64::to_le_bytes);
+        [MAGIC, &FORMAT.to_le_bytes(), &[0; 6], ids.as_flattened(), numbers.as_flattened()].concat()
+    }
+
+    /// Its check, which seeds those of its blocks: no block of another file passes for one of them.
+    pub(super) fn seed(&self) -> u64 {
+        check(&self.checked(), 0)
+    }
+
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        [&self.checked()[..], &self.seed().to_le_bytes()].concat()
+    }
+
+    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes.get(16..)?);
+        let (cluster, life) = (ClusterId(fields.u128()?), NodeId(fields.u128()?));
+        let head = Self { cluster, life, number: fields.u64()?, first_block: fields.u64()? };
+        (head.bytes() == bytes).then_some(head)
+    }
+}
+
+/// What a block begins with, behind its check.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct BlockHead {
+    pub(super) item_bytes: usize,
+    pub(super) shard: u16,
+    /// From 1, through all segments.
+    pub(super) number: u64,
+    /// The last block that was on disk when this one was written.
+    pub(super) synced: u64,
+    pub(super) wall: UnixMillis,
+}
+
+impl BlockHead {
+    /// Of the whole block, with head and padding.
+    pub(super) fn block_bytes(&self) -> usize {
+        (BLOCK_HEAD_BYTES + self.item_bytes).next_multiple_of(ALIGNMENT)
+    }
+
+    /// Makes a whole block of `block`, which has room for the head in front of its items.
+    pub(super) fn seal(&self, block: &mut Vec<u8>, seed: u64) {
+        block.resize(self.block_bytes(), 0);
+        let sizes = self.item_bytes as u64 | u64::from(self.shard) << 32;
+        let words = [sizes, self.number, self.synced, self.wall.0].map(u64::to_le_bytes);
+        block[8..BLOCK_HEAD_BYTES].copy_from_slice(words.as_flattened());
+        let check = check(&block[8..], seed);
+        block[..8].copy_from_slice(&check.to_le_bytes());
+    }
+
+    /// What the first bytes of a block say, if they can be such. Only [`is_whole`] tells.
+    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes.get(8..)?);
+        let (item_bytes, shard, zeros) = (fields.u32()? as usize, fields.u16()?, fields.u16()?);
+        let (number, synced, wall) = (fields.u64()?, fields.u64()?, UnixMillis(fields.u64()?));
+        (zeros == 0 && synced < number).then_some(Self { item_bytes, shard, number, synced, wall })
+    }
+}
+
+/// Whether `block` is one as it was written into the segment of this seed.
+pub(super) fn is_whole(block: &[u8], seed: u64) -> bool {
+    let mut fields = Fields(block);
+    fields.u64() == Some(check(fields.0, seed))
+}

@@ -1,0 +1,126 @@
+//! The slots of a shard as its log has them, put together item by item.
+
+use piccolo_schema::ids::{Slot, Version};
+
+use super::bytes::Fields;
+use super::item::LogItem;
+use crate::lender::Lender;
+use crate::store::apply::apply_record;
+use crate::store::record::{self, NotARecord};
+use crate::store::{KeyHasher, SlotTable};
+
+/// Items whose keys are fetched together: each is in another slot, and in no cache.
+const AHEAD: usize = 32;
+
+/// What has been read of the slots of one shard.
+#[derive(Debug)]
+pub(crate) struct Shelf {
+    hasher: KeyHasher,
+    /// By the index of the slot; `None` for those of other shards.
+    slots: Vec<Option<Shelved>>,
+}
+
+/// What has been read of one slot.
+#[derive(Debug, Default)]
+pub(crate) struct Shelved {
+    /// Its entries, once an image has ended: changes alone do not tell them.
+    pub(crate) table: Option<SlotTable>,
+    /// The highest version that it has had.
+    pub(crate) last: Version,
+    image: Option<Box<Image>>,
+}
+
+/// An image that has not ended, and may never.
+#[derive(Debug, Default)]
+struct Image {
+    table: SlotTable,
+    cursor: u64,
+}
+
+impl Shelf {
+    /// An empty one for those slots that are `own`.
+    pub(crate) fn new(hasher: KeyHasher, own: impl Fn(Slot) -> bool) -> Self {
+        Self { hasher, slots: Slot::all().map(|slot| own(slot).then(Shelved::default)).collect() }
+    }
+
+    /// Takes in the next items of the log, whichever shards have written them.
+    pub(crate) fn replay(&mut self, items: &[u8]) -> Result<(), NotARecord> {
+        let (mut rest, mut next) = (Fields(items), Vec::with_capacity(AHEAD));
+        while !rest.0.is_empty() {
+            let (slot, item) = LogItem::read(&mut rest).ok_or(NotARecord)?;
+            next.extend(self.slots[slot.index()].is_some().then_some((slot, item)));
+            if next.len() == AHEAD || rest.0.is_empty() {
+                self.prefetch(&next);
+                for (slot, item) in next.drain(..) {
+                    self.slots[slot.index()].get_or_insert_default().take_in(self.hasher, item)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn prefetch(&self, items: &[(Slot, LogItem<'_>)]) {
+        let keys = items.iter().filter_map(|(slot, item)| {
+            let LogItem::Change { records, .. } = item else { return None };
+            let table = self.slots[slot.index()].as_ref()?.table.as_ref()?;
+            Some((table, self.hasher.hash(record::read(records).ok()??.0.key()?)))
+        });
+        keys.clone().for_each(|(table, hash)| table.prefetch_bucket(hash));
+        keys.for_each(|(table, hash)| table.prefetch_entry(hash));
+    }
+
+    /// Takes a slot off it.
+    pub(crate) fn take(&mut self, slot: Slot) -> Shelved {
+        self.slots[slot.index()].take().unwrap_or_default()
+    }
+}
+
+impl Shelved {
+    fn take_in(&mut self, hasher: KeyHasher, item: LogItem<'_>) -> Result<(), NotARecord> {
+        match item {
+            LogItem::Change { version, records } => {
+                self.last = self.last.max(version);
+                if let Some(table) = &mut self.table {
+                    // One that replaces has no change in its midst, unless its process ended there.
+                    self.image = None;
+                    apply(table, hasher, records, None)?;
+                } else if let Some(image) = &mut self.image {
+                    apply(&mut image.table, hasher, records, Some(image.cursor))?;
+                }
+            }
+            // What is only repeated is passed over, so that no slot is in memory twice.
+            LogItem::ImageBegins { replaces } => {
+                self.image = (replaces || self.table.is_none()).then(Box::default);
+            }
+            LogItem::Piece { cursor, records } => {
+                if let Some(image) = &mut self.image {
+                    apply(&mut image.table, hasher, records, None)?;
+                    image.cursor = cursor;
+                }
+            }
+            LogItem::ImageEnds { last, .. } => {
+                self.last = self.last.max(last);
+                if let Some(image) = self.image.take() {
+                    self.table = Some(image.table);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Applies records, but for those of keys whose hash is not `below` a cursor.
+fn apply(
+    table: &mut SlotTable,
+    hasher: KeyHasher,
+    mut records: &[u8],
+    below: Option<u64>,
+) -> Result<(), NotARecord> {
+    while let Some((record, rest)) = record::read(records)? {
+        if below.zip(record.key()).is_none_or(|(cursor, key)| hasher.hash(key) < cursor) {
+            apply_record(table, hasher, &record, &Lender::default())?;
+        }
+        records = rest;
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! When the log is rewritten, and when its disk counts as full.
+
+/// Bytes of a segment, about, on all but small disks.
+const SEGMENT_BYTES_MAX: u64 = 128 << 20;
+const SEGMENT_BYTES_MIN: u64 = 2 << 20;
+/// Segments that the room of a small disk is cut into.
+const SEGMENTS_LEAST: u64 = 32;
+/// Segments beyond those that the bytes need at most: each start of the node makes one.
+const SHORT_SEGMENTS_MAX: u64 = 256;
+
+/// The size of segments for a log that may have so many bytes.
+pub(crate) fn segment_bytes(room: u64) -> u64 {
+    (room / SEGMENTS_LEAST).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+}
+
+/// How much there is of everything, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    pub(super) segment: u64,
+    pub(super) log: u64,
+    pub(super) free: u64,
+    /// What an image of every slot takes, about.
+    pub(super) data: u64,
+}
+
+impl Space {
+    /// Whether a log of so many files should be rewritten now. That needs room for the images, and
+    /// for half as much of changes meanwhile: so it begins early where room is short.
+    pub(super) fn wants_rewrite(&self, files: u64) -> bool {
+        let Self { segment, log, free, data } = *self;
+        let is_long = log > 2 * data.max(segment) || files > log / segment + SHORT_SEGMENTS_MAX;
+        let is_pressed = free < data + data / 2 + 6 * segment && log > data + data / 4 + segment;
+        (is_long || is_pressed) && free > data + SEGMENT_BYTES_MIN / 2
+    }
+
+    /// Whether what is left is needed to make room, once so many bytes of images are written, and
+    /// for changes that are on their way.
+    pub(super) fn is_full(&self, imaged: u64) -> bool {
+        self.free < self.data.saturating_sub(imaged) + 3 * self.segment
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Overwrites ten times what the disk holds. Returns the longest log, unless the disk is full.
+    fn overwrite(data: u64, disk: u64) -> Option<u64> {
+        let (segment, step) = (segment_bytes(disk), data / 1000);
+        let (mut log, mut longest, mut imaged) = (data, 0, None);
+        for _ in 0..10 * disk / step {
+            let space = Space { segment, log, free: disk - log, data };
+            if space.is_full(imaged.unwrap_or(0)) {
+                return None;
+            }
+            imaged = imaged.map(|bytes| bytes + 2 * step).or(space.wants_rewrite(1).then_some(0));
+            log += if imaged.is_some() { 3 * step } else { step };
+            longest = longest.max(log);
+            if imaged.take_if(|bytes| *bytes >= data).is_some() {
+                log = data + data / 2;
+            }
+        }
+        Some(longest)
+    }
+
+    #[test]
+    fn a_disk_of_three_and_a_half_times_the_data_never_refuses_and_no_log_is_longer() {
+        for data in [1 << 30, 100 << 30] {
+            assert!(overwrite(data, data * 7 / 2).is_some());
+            assert!(overwrite(data, data * 20).is_some_and(|log| log < data * 36 / 10));
+            assert_eq!(overwrite(data, data * 2), None);
+        }
+    }
+}

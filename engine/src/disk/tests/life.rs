@@ -1,0 +1,172 @@
+//! One life of a node's log: two shards with few slots, random changes, and all that was ever so.
+
+use std::time::Duration;
+
+use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
+use piccolo_schema::time::Now;
+
+use super::simulated::{Dice, Disk};
+use crate::disk::bytes::check;
+use crate::disk::journal::{Journal, SlotState};
+use crate::disk::node_file::NodeFile;
+use crate::disk::reader::Reader;
+use crate::disk::shelf::Shelf;
+use crate::disk::writer::{Chain, Writer};
+use crate::disk::{DiskError, SyncPolicy};
+use crate::lender::Lender;
+use crate::store::apply::apply_record;
+use crate::store::record::{Patch, Record};
+use crate::store::{Entry, KeyHasher, SlotTable};
+
+pub(super) const CLUSTER: ClusterId = ClusterId(1);
+const HASHER: KeyHasher = KeyHasher::new(CLUSTER);
+const SHARDS: usize = 2;
+const SLOTS: usize = 4;
+const SEGMENT_BYTES: usize = 256 << 10;
+
+pub(super) struct Life {
+    pub(super) writer: Writer<Disk>,
+    pub(super) journals: [Journal; SHARDS],
+    pub(super) now: Now,
+    /// Bytes of a value at most. With long ones an image takes several turns.
+    pub(super) value_bytes: usize,
+    slots: Vec<Past>,
+    dice: Dice,
+}
+
+/// A slot, and each state since the last one that was said to be on disk.
+struct Past {
+    table: SlotTable,
+    last: Version,
+    /// The ticket of its block, and a digest.
+    states: Vec<(u64, u64)>,
+}
+
+impl Past {
+    fn state(&self, index: usize) -> SlotState<'_> {
+        SlotState {
+            slot: Slot::of_hash(index as u16),
+            era: Era::FIRST,
+            last: self.last,
+            table: &self.table,
+        }
+    }
+
+    fn note(&mut self, ticket: u64) {
+        let mut digest = 0;
+        self.table.walk(&HASHER, 0, |hash, entry| {
+            digest ^= check(&entry.value[..8], hash ^ entry.version.packed());
+            true
+        });
+        self.states.push((ticket, digest));
+    }
+}
+
+impl Life {
+    pub(super) fn start(disk: &Disk, policy: SyncPolicy, seed: u64) -> Result<Self, DiskError> {
+        let mut disk = disk.clone();
+        let node = NodeFile::read_or_create(&mut disk, CLUSTER, "a")?;
+        let (mut reader, mut shelf) =
+            (Reader::open(&mut disk, &node)?, Shelf::new(HASHER, |slot| slot.index() < SLOTS));
+        while let Some(items) = reader.next(&mut disk)? {
+            shelf.replay(items).map_err(|_| DiskError::Senseless)?;
+        }
+        let chain = Chain::resume(disk, node, &reader, NodeId(seed.into()))?;
+        let mut journals = [0, 1].map(|shard| Journal::new(shard, policy, HASHER, SEGMENT_BYTES));
+        let slots = (0..SLOTS).map(|index| {
+            let shelved = shelf.take(Slot::of_hash(index as u16));
+            let (is_new, last) =
+                (shelved.table.is_none(), Version { term: Term(shelved.last.term.0 + 1), seq: 0 });
+            let mut past =
+                Past { table: shelved.table.unwrap_or_default(), last, states: Vec::new() };
+            if is_new {
+                journals[index % SHARDS].replace(&past.state(index));
+            }
+            past.note(0);
+            past
+        });
+        let slots = slots.collect();
+        let writer = Writer::new(chain, policy, SEGMENT_BYTES as u64, SHARDS as u16);
+        Ok(Self {
+            writer,
+            journals,
+            now: Now::default(),
+            value_bytes: 40_000,
+            slots,
+            dice: Dice(seed),
+        })
+    }
+
+    /// Changes one slot, unless its shard would not take a write.
+    pub(super) fn change(&mut self) {
+        let index = self.dice.below(SLOTS + 4).saturating_sub(4);
+        let (past, journal) = (&mut self.slots[index], &mut self.journals[index % SHARDS]);
+        if journal.begin_turn(self.now) || journal.trouble().is_some() {
+            return;
+        }
+        past.last = past.last.next();
+        let (version, key) = (past.last, &[self.dice.below(if index == 0 { 16 } else { 2 }) as u8]);
+        let value = &vec![version.seq as u8; 8 + self.dice.below(self.value_bytes)];
+        let record = match self.dice.below(100) {
+            0 => Record::Clear,
+            1..10 => Record::Delete(key),
+            10..30 if past.table.get(HASHER.hash(key), key).is_some() => Record::Patch(Patch {
+                key,
+                offset: self.dice.below(8),
+                bytes: &value[..1],
+                expires: None,
+                version,
+            }),
+            _ => Record::Put(Entry { key, value, meta: b"", expires: None, version }),
+        };
+        apply_record(&mut past.table, HASHER, &record, &Lender::default()).unwrap();
+        let mut records = Vec::new();
+        record.write(&mut records);
+        let ticket = match self.dice.below(40) {
+            0 => journal.replace(&past.state(index)),
+            _ => journal.change(past.state(index).slot, version, &records),
+        };
+        past.note(ticket);
+    }
+
+    /// Time passes, and shards and writer have a turn.
+    pub(super) fn turn(&mut self, millis: u64) {
+        self.now.moment = self.now.moment + Duration::from_millis(millis);
+        for (shard, journal) in self.journals.iter_mut().enumerate() {
+            let index = |place| place * SHARDS + shard;
+            journal.end_turn(self.now, |place| {
+                Some(self.slots.get(index(place))?.state(index(place)))
+            });
+            std::iter::from_fn(|| journal.take_block()).for_each(|block| self.writer.push(block));
+        }
+        let data: usize = self.slots.iter().map(|past| past.table.bytes()).sum();
+        // Whoever makes it fail looks at what follows.
+        drop(self.writer.work(self.now, Some(data as u64)));
+        for (index, past) in self.slots.iter_mut().enumerate() {
+            let synced = self.journals[index % SHARDS].hear(self.writer.news(index % SHARDS));
+            let certain = past.states.partition_point(|(ticket, _)| *ticket <= synced);
+            past.states.drain(..certain - 1);
+        }
+    }
+
+    /// So many turns with changes, or fewer if the process dies.
+    pub(super) fn run(&mut self, disk: &Disk, turns: usize) {
+        for _ in (0..turns).take_while(|_| !disk.0.borrow().is_dead()) {
+            (0..3).for_each(|_| self.change());
+            let millis = [1, 5, 300][self.dice.below(3)];
+            self.turn(millis);
+        }
+    }
+
+    /// Turns without changes. Returns whether all is said to be on disk then.
+    pub(super) fn settle(&mut self) -> bool {
+        (0..40).for_each(|_| self.turn(300));
+        self.slots.iter().all(|past| past.states.len() == 1)
+    }
+
+    /// Whether each slot began as it once was `before`, and with all that was said to be on disk.
+    pub(super) fn follows(&self, before: &Self) -> bool {
+        let mut slots = self.slots.iter().zip(&before.slots);
+        slots.all(|(now, past)| past.states.iter().any(|(_, digest)| *digest == now.states[0].1))
+    }
+}

@@ -1,0 +1,214 @@
+mod life;
+mod simulated;
+
+use std::time::Duration;
+
+use piccolo_schema::ids::ClusterId;
+use proptest::prelude::*;
+
+use super::backup::Backup;
+use super::message::DiskTrouble;
+use super::node_file::{NodeFile, framed};
+use super::segment::{BLOCK_HEAD_BYTES, name_of};
+use super::shelf::Shelf;
+use super::{Directory, DiskError, SyncPolicy};
+use crate::store::KeyHasher;
+use life::{CLUSTER, Life};
+use simulated::{Dice, Disk};
+
+const POLICIES: [SyncPolicy; 3] = [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::Never];
+/// Of a scene with several segments, and a rewrite that ends.
+const TURNS: usize = 40;
+
+fn start(disk: &Disk) -> Result<Life, DiskError> {
+    Life::start(disk, SyncPolicy::EverySecond, 99)
+}
+
+/// Plays one scene for each call that it makes, with the mishap that `at` arranges there.
+fn at_each_call(at: impl Fn(&Disk, usize), then: impl Fn(&Disk, Option<Life>) -> bool) {
+    for policy in [SyncPolicy::Always, SyncPolicy::EverySecond] {
+        let play = |call| {
+            let disk = Disk::default();
+            at(&disk, call);
+            let mut life = Life::start(&disk, policy, 7).ok();
+            if let Some(life) = &mut life {
+                life.run(&disk, TURNS);
+            }
+            (disk, life)
+        };
+        let (mut undisturbed, _) = play(usize::MAX);
+        assert!(undisturbed.open(&name_of(1)).is_err(), "old segments have gone");
+        for call in 0..undisturbed.0.borrow().calls {
+            let (disk, life) = play(call);
+            disk.0.borrow_mut().dice = Dice(call as u64);
+            assert!(then(&disk, life), "{policy}, call {call}");
+        }
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_call_loses_nothing_that_was_said_to_be_on_disk() {
+    at_each_call(
+        |disk, call| disk.0.borrow_mut().dies_at = Some(call),
+        |disk, before| {
+            disk.0.borrow_mut().cut_power();
+            start(disk).is_ok_and(|next| before.is_none_or(|before| next.follows(&before)))
+        },
+    );
+}
+
+#[test]
+fn a_failure_of_any_call_loses_nothing_at_all() {
+    at_each_call(
+        |disk, call| disk.0.borrow_mut().fails_at = Some(call),
+        |disk, life| {
+            let Some(mut life) = life else { return start(disk).is_ok() };
+            let recovers = life.settle() && life.writer.trouble().is_none();
+            disk.0.borrow_mut().cut_power();
+            recovers
+                && life.writer.report.failures == 1
+                && start(disk).is_ok_and(|next| next.follows(&life))
+        },
+    );
+}
+
+proptest! {
+    /// The process is killed, or the power cut, in one life after the other.
+    #[test]
+    fn each_life_begins_with_what_the_one_before_had_on_disk(
+        seed: u64,
+        lives in prop::collection::vec((0..3_usize, 0..160_usize, 0..400_usize, 0..2), 1..5),
+    ) {
+        let disk = Disk::default();
+        disk.0.borrow_mut().dice = Dice(seed);
+        let mut life = start(&disk).unwrap();
+        for (number, (policy, dies, fails, end)) in (0..).zip(lives) {
+            let calls = disk.0.borrow().calls;
+            disk.0.borrow_mut().dies_at = Some(calls + dies);
+            disk.0.borrow_mut().fails_at = Some(calls + fails);
+            life.run(&disk, TURNS);
+            if end == 0 { disk.0.borrow_mut().kill() } else { disk.0.borrow_mut().cut_power() }
+            let next = Life::start(&disk, POLICIES[policy], seed ^ number).unwrap();
+            prop_assert!(next.follows(&life), "life {number}");
+            life = next;
+        }
+    }
+
+    #[test]
+    fn items_of_any_bytes_are_applied_or_refused(
+        rest in prop::collection::vec(prop::sample::select(&[0, 0, 0, 0, 1, 2, 3, 4][..]), 0..200),
+    ) {
+        let mut shelf = Shelf::new(KeyHasher::new(CLUSTER), |slot| slot.index() == 0);
+        let begins = [2, 0, 0, 0, 1];
+        let refused = shelf.replay(&[&begins[..], &rest].concat()).is_err();
+        prop_assert!(refused || rest.first() != Some(&0), "no item is of kind 0");
+    }
+}
+
+/// Two lives with short values, all of it on disk.
+fn short_log() -> (Disk, Life) {
+    let disk = Disk::default();
+    let [_, last] = [1, 2].map(|seed| {
+        let mut life = Life::start(&disk, SyncPolicy::Always, seed).unwrap();
+        life.value_bytes = 1;
+        life.run(&disk, 2);
+        assert!(life.settle());
+        life
+    });
+    (disk, last)
+}
+
+#[test]
+fn no_flipped_bit_is_served() {
+    let (mut disk, life) = short_log();
+    for name in disk.names().unwrap() {
+        let bytes = disk.open(&name).unwrap() as usize;
+        for at in (0..bytes).step_by(3) {
+            let damaged = disk.fork();
+            damaged.0.borrow_mut().bytes(&name)[at] ^= 1 << (at % 8);
+            let is_spare =
+                name.starts_with("node") || name == name_of(2) && at >= bytes - BLOCK_HEAD_BYTES;
+            match start(&damaged) {
+                Ok(next) => assert!(is_spare && next.follows(&life), "{name} at {at}"),
+                Err(DiskError::Damaged { file, at: told }) => {
+                    assert!(!is_spare && file == name && told <= at as u64);
+                }
+                Err(other) => panic!("{name} at {at}: {other}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn files_that_are_missing_cut_foreign_or_newer_are_named_and_nothing_is_changed() {
+    let told = |spoil: &dyn Fn(&mut Disk) -> std::io::Result<()>| {
+        let (mut disk, _) = short_log();
+        spoil(&mut disk).unwrap();
+        let calls = disk.0.borrow().calls;
+        let error = start(&disk).err().unwrap().to_string();
+        assert_eq!(disk.0.borrow().calls, calls);
+        error
+    };
+    for name in [name_of(1), name_of(2)] {
+        assert!(told(&|disk| disk.remove(&name)).starts_with(&format!("{name} is missing")));
+    }
+    assert!(told(&|disk| disk.truncate(&name_of(1), 72)).contains("damaged at byte 72"));
+    assert!(told(&|disk| disk.write("node", 0, &framed(2, b"?"))).starts_with("has format 2"));
+    assert!(told(&|disk| disk.remove("node").and(disk.remove("node.copy"))).contains("`node`"));
+    let other = |disk: &mut Disk| {
+        let mut node = NodeFile::read(disk).unwrap().unwrap();
+        node.cluster = ClusterId(2);
+        node.write(disk)
+    };
+    assert!(told(&other).contains("of another cluster"));
+}
+
+#[test]
+fn a_backup_has_all_up_to_the_damage() {
+    let (mut disk, first) = short_log();
+    let mut second = start(&disk).unwrap();
+    second.run(&disk, 2);
+    assert!(second.settle());
+    for (life, is_damaged) in [(second, false), (first, true)] {
+        disk.0.borrow_mut().bytes(&name_of(3))[80] ^= u8::from(is_damaged);
+        let (mut backup, mut copy) = (Backup::check(&mut disk).unwrap(), Disk::default());
+        assert_eq!(backup.damage.is_some(), is_damaged);
+        backup.copy(&mut disk, &mut copy).unwrap();
+        copy.0.borrow_mut().cut_power();
+        assert!(start(&copy).unwrap().follows(&life));
+    }
+}
+
+#[test]
+fn a_disk_that_others_fill_takes_writes_again_once_there_is_room() {
+    let disk = Disk::default();
+    let mut life = start(&disk).unwrap();
+    life.run(&disk, 5);
+    let used = disk.0.borrow().used();
+    disk.0.borrow_mut().capacity = Some(used + 1000);
+    life.run(&disk, 200);
+    assert!(life.journals[0].trouble().is_some());
+    assert!(disk.clone().names().unwrap().len() < 8, "tries leave no files");
+    disk.0.borrow_mut().capacity = None;
+    assert!(life.settle() && life.journals[0].trouble().is_none());
+    disk.0.borrow_mut().cut_power();
+    assert!(start(&disk).unwrap().follows(&life));
+}
+
+#[test]
+fn beside_a_stuck_disk_writes_wait_after_two_seconds_and_are_refused_after_seven() {
+    let disk = Disk::default();
+    let mut life = start(&disk).unwrap();
+    disk.0.borrow_mut().is_stuck = true;
+    life.turn(0);
+    life.turn(4);
+    let mut after = |millis| {
+        life.turn(millis);
+        (life.journals[0].begin_turn(life.now), life.journals[0].trouble())
+    };
+    assert_eq!([1999, 1, 4999].map(&mut after), [(false, None), (true, None), (true, None)]);
+    assert_eq!(after(1), (false, Some(DiskTrouble::Late)));
+    disk.0.borrow_mut().is_stuck = false;
+    assert!(life.settle());
+    assert_eq!((life.journals[0].lag(), life.journals[0].trouble()), (Duration::ZERO, None));
+}

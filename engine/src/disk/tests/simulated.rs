@@ -1,0 +1,218 @@
+//! A disk that loses what a real one may: whatever was not synced, in any part.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+
+use crate::disk::directory::Directory;
+
+/// Bytes that reach the disk together, or do not.
+const SECTOR_BYTES: usize = 64;
+
+/// Random numbers that a seed replays.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Dice(pub(super) u64);
+
+impl Dice {
+    pub(super) fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) as usize % bound
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Disk(pub(super) Rc<RefCell<State>>);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct State {
+    files: Vec<File>,
+    names: BTreeMap<String, usize>,
+    synced_names: BTreeMap<String, usize>,
+    /// The file that is being synced, and how many of its writes.
+    syncing: Option<(usize, usize)>,
+    /// So far, of those that change something.
+    pub(super) calls: usize,
+    /// This call fails, and from that one on the process is dead.
+    pub(super) fails_at: Option<usize>,
+    pub(super) dies_at: Option<usize>,
+    pub(super) capacity: Option<usize>,
+    /// Syncs that have begun do not end.
+    pub(super) is_stuck: bool,
+    pub(super) dice: Dice,
+}
+
+#[derive(Clone, Debug, Default)]
+struct File {
+    /// As the system shows it.
+    cached: Vec<u8>,
+    synced: Vec<u8>,
+    unsynced: Vec<(usize, Vec<u8>)>,
+}
+
+fn put(file: &mut Vec<u8>, at: usize, bytes: &[u8]) {
+    file.resize(file.len().max(at + bytes.len()), 0);
+    file[at..at + bytes.len()].copy_from_slice(bytes);
+}
+
+impl State {
+    pub(super) fn is_dead(&self) -> bool {
+        self.dies_at.is_some_and(|at| self.calls > at)
+    }
+
+    /// The process ends, and what it has written stays with the system.
+    pub(super) fn kill(&mut self) {
+        (self.dies_at, self.fails_at, self.syncing) = (None, None, None);
+    }
+
+    /// Of what was not synced each sector is new, old or rubbish, and each name new or old.
+    pub(super) fn cut_power(&mut self) {
+        self.kill();
+        for file in &mut self.files {
+            for (at, bytes) in std::mem::take(&mut file.unsynced) {
+                let is_whole = self.dice.below(2) == 0;
+                for (at, sector) in (at..).step_by(SECTOR_BYTES).zip(bytes.chunks(SECTOR_BYTES)) {
+                    match if is_whole { 0 } else { self.dice.below(3) } {
+                        0 => put(&mut file.synced, at, sector),
+                        1 => {
+                            put(
+                                &mut file.synced,
+                                at,
+                                &vec![self.dice.below(2) as u8; sector.len()],
+                            );
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            file.cached.clone_from(&file.synced);
+        }
+        let (new, dice) = (std::mem::take(&mut self.names), &mut self.dice);
+        self.synced_names.retain(|name, _| new.contains_key(name) || dice.below(2) == 0);
+        for (name, file) in new.into_iter().filter(|_| dice.below(2) == 0) {
+            self.synced_names.retain(|_, renamed| *renamed != file);
+            self.synced_names.insert(name, file);
+        }
+        self.names = self.synced_names.clone();
+    }
+
+    /// The bytes of a file, to be damaged.
+    pub(super) fn bytes(&mut self, name: &str) -> &mut Vec<u8> {
+        &mut self.files[self.names[name]].cached
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.names.values().map(|file| self.files[*file].cached.len()).sum()
+    }
+
+    fn call(&mut self) -> io::Result<()> {
+        self.calls += 1;
+        let fails = self.is_dead() || self.fails_at == Some(self.calls - 1);
+        if fails { Err(ErrorKind::Other.into()) } else { Ok(()) }
+    }
+
+    fn find(&self, name: &str) -> io::Result<usize> {
+        Ok(*self.names.get(name).ok_or(ErrorKind::NotFound)?)
+    }
+
+    /// One that fails forgets what was to be written, as Linux does.
+    fn sync(&mut self, file: usize, writes: usize) -> io::Result<()> {
+        let result = self.call();
+        if !self.is_dead() {
+            let File { synced, unsynced, .. } = &mut self.files[file];
+            for (at, bytes) in unsynced.drain(..writes).filter(|_| result.is_ok()) {
+                put(synced, at, &bytes);
+            }
+        }
+        result
+    }
+}
+
+impl Disk {
+    /// Another one with the same content.
+    pub(super) fn fork(&self) -> Self {
+        Self(Rc::new(RefCell::new(self.0.borrow().clone())))
+    }
+}
+
+impl Directory for Disk {
+    fn names(&mut self) -> io::Result<Vec<String>> {
+        Ok(self.0.borrow().names.keys().cloned().collect())
+    }
+
+    fn open(&mut self, name: &str) -> io::Result<u64> {
+        let state = self.0.borrow();
+        Ok(state.files[state.find(name)?].cached.len() as u64)
+    }
+
+    fn close(&mut self, _: &str) {}
+
+    fn read(&mut self, name: &str, at: u64, bytes: &mut [u8]) -> io::Result<()> {
+        bytes.copy_from_slice(&self.0.borrow_mut().bytes(name)[at as usize..][..bytes.len()]);
+        Ok(())
+    }
+
+    fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        let room = self.free_bytes()? + self.open(name).unwrap_or(0) - at;
+        let state = &mut *self.0.borrow_mut();
+        state.call()?;
+        let file = *state.names.entry(name.into()).or_insert_with(|| {
+            state.files.push(File::default());
+            state.files.len() - 1
+        });
+        let fitting = &bytes[..bytes.len().min(room as usize)];
+        put(&mut state.files[file].cached, at as usize, fitting);
+        state.files[file].unsynced.push((at as usize, fitting.to_vec()));
+        if fitting.len() < bytes.len() { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn truncate(&mut self, name: &str, bytes: u64) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        state.call().map(|()| state.bytes(name).truncate(bytes as usize))
+    }
+
+    fn sync(&mut self, name: &str) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        let file = state.find(name)?;
+        assert!(state.syncing.is_none_or(|(other, _)| other != file), "two syncs of {name}");
+        let writes = state.files[file].unsynced.len();
+        state.sync(file, writes)
+    }
+
+    fn begin_sync(&mut self, name: &str) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        let file = state.find(name)?;
+        state.syncing = Some((file, state.files[file].unsynced.len()));
+        Ok(())
+    }
+
+    fn end_sync(&mut self, wait: bool) -> Option<io::Result<()>> {
+        let mut state = self.0.borrow_mut();
+        let ends = wait || !state.is_stuck && state.dice.below(2) == 0;
+        let (file, writes) = state.syncing.take_if(|_| ends)?;
+        Some(state.sync(file, writes))
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+        let file = self.0.borrow().find(from)?;
+        self.remove(from)?;
+        self.0.borrow_mut().names.insert(to.into(), file);
+        Ok(())
+    }
+
+    fn remove(&mut self, name: &str) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        state.call()?;
+        state.names.remove(name).map(drop).ok_or(ErrorKind::NotFound.into())
+    }
+
+    fn sync_names(&mut self) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        state.call().map(|()| state.synced_names = state.names.clone())
+    }
+
+    fn free_bytes(&mut self) -> io::Result<u64> {
+        let state = self.0.borrow();
+        Ok(state.capacity.unwrap_or(1 << 40).saturating_sub(state.used()) as u64)
+    }
+}

@@ -1,0 +1,277 @@
+//! Blocks on their way into the log: when they are synced, when the log is rewritten, and what is
+//! done when the disk fails.
+
+mod chain;
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use piccolo_schema::time::{Moment, Now};
+
+use super::directory::Directory;
+use super::message::{Block, DiskNews, DiskTrouble};
+use super::policy::SyncPolicy;
+use super::space::Space;
+pub(crate) use super::space::segment_bytes;
+pub(crate) use chain::Chain;
+
+/// Time between the begins of two syncs under `everysec`, and under `never`.
+const SYNC_OFTEN: Duration = Duration::from_millis(200);
+const SYNC_SELDOM: Duration = Duration::from_secs(30);
+/// Part of a shard's allowance from which on blocks are synced earlier: they are held until then.
+const EARLY_SHARE: u64 = 16;
+/// Time between two tries on a disk that has failed.
+const RETRY: Duration = Duration::from_secs(1);
+/// Time between two looks at the room that is left, unless much is written.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Writes the log of a node.
+#[derive(Debug)]
+pub(crate) struct Writer<D> {
+    chain: Chain<D>,
+    policy: SyncPolicy,
+    segment_bytes: u64,
+    /// All that is not known to be on disk: after a failure it is written again, to another file.
+    blocks: VecDeque<Block>,
+    /// How many of them are written, and how many a sync is under way for.
+    written: usize,
+    syncing: Option<usize>,
+    sync_due: Moment,
+    /// When an empty block is due, which says that the last one was on disk.
+    vouch_due: Moment,
+    /// By shard: the ticket of its last block that is on disk.
+    synced: Vec<u64>,
+    rewrite: Option<Rewrite>,
+    look_due: Moment,
+    /// When it is tried again, if the disk has failed.
+    retry_due: Option<Moment>,
+    failure: Option<DiskTrouble>,
+    pub(crate) report: Report,
+}
+
+/// Images of all slots are being written, so that older segments can go.
+#[derive(Clone, Copy, Debug)]
+struct Rewrite {
+    first_segment: u64,
+    /// Whose images are not all on disk.
+    shards_left: usize,
+    image_bytes: u64,
+}
+
+/// How the log is.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) log_bytes: u64,
+    pub(crate) free_bytes: u64,
+    pub(crate) change_bytes: u64,
+    pub(crate) image_bytes: u64,
+    pub(crate) rewrites: u64,
+    pub(crate) failures: u64,
+    pub(crate) is_full: bool,
+}
+
+impl<D: Directory> Writer<D> {
+    /// Goes on with a log, for so many shards.
+    pub(crate) fn new(
+        chain: Chain<D>,
+        policy: SyncPolicy,
+        segment_bytes: u64,
+        shards: u16,
+    ) -> Self {
+        Self {
+            chain,
+            policy,
+            segment_bytes,
+            blocks: VecDeque::new(),
+            written: 0,
+            syncing: None,
+            sync_due: Moment(0),
+            vouch_due: Moment::NEVER,
+            synced: vec![0; shards.into()],
+            rewrite: None,
+            look_due: Moment(0),
+            retry_due: None,
+            failure: None,
+            report: Report::default(),
+        }
+    }
+
+    pub(crate) fn push(&mut self, block: Block) {
+        self.report.image_bytes += block.image_bytes as u64;
+        self.report.change_bytes += (block.item_bytes - block.image_bytes) as u64;
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.image_bytes += block.image_bytes as u64;
+        }
+        self.blocks.push_back(block);
+    }
+
+    /// What a shard has to know.
+    pub(crate) fn news(&self, shard: usize) -> DiskNews {
+        DiskNews {
+            synced: self.synced[shard],
+            rewrites: self.report.rewrites,
+            trouble: self.trouble(),
+        }
+    }
+
+    pub(crate) fn trouble(&self) -> Option<DiskTrouble> {
+        self.failure.or(self.report.is_full.then_some(DiskTrouble::Full))
+    }
+
+    pub(crate) fn is_rewriting(&self) -> bool {
+        self.rewrite.is_some()
+    }
+
+    /// When there is work though no block comes, and no sync ends.
+    pub(crate) fn deadline(&self) -> Moment {
+        let waits = self.written > 0 && self.syncing.is_none();
+        self.retry_due.unwrap_or(if waits {
+            self.sync_due.min(self.look_due)
+        } else {
+            self.look_due
+        })
+    }
+
+    /// Does what is due, for entries that take so many bytes if that is known. What fails is tried
+    /// again later.
+    pub(crate) fn work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+        if self.retry_due.is_some_and(|due| now.moment < due) {
+            return Ok(());
+        }
+        let result = self.try_work(now, data_bytes);
+        self.retry_due = result.is_err().then(|| now.moment + RETRY);
+        self.failure = result.as_ref().err().map(|error| match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskTrouble::Exhausted,
+            _ => DiskTrouble::Failed,
+        });
+        if result.is_err() {
+            self.report.failures += 1;
+            self.give_segment_up();
+        }
+        result
+    }
+
+    fn try_work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+        self.end_sync(false)?;
+        if self.blocks.iter().skip(self.written).any(|block| block.item_bytes > 0) {
+            self.vouch_due = now.moment + SYNC_OFTEN;
+        } else if self.blocks.is_empty() && self.vouch_due <= now.moment {
+            self.vouch(now);
+        }
+        self.write()?;
+        let is_much = self.chain.unsynced_bytes()
+            >= self.segment_bytes / self.synced.len() as u64 / EARLY_SHARE;
+        if self.policy == SyncPolicy::Always || self.retry_due.is_some() {
+            self.sync()?;
+        } else if self.written > 0
+            && self.syncing.is_none()
+            && (is_much || self.sync_due <= now.moment)
+        {
+            self.chain.begin_sync()?;
+            self.syncing = Some(self.written);
+            let pause = if self.policy == SyncPolicy::Never { SYNC_SELDOM } else { SYNC_OFTEN };
+            self.sync_due = now.moment + pause;
+        }
+        if let Some(rewrite) = self.rewrite.filter(|rewrite| rewrite.shards_left == 0) {
+            self.chain.forget_before(rewrite.first_segment)?;
+            (self.rewrite, self.look_due) = (None, now.moment);
+        }
+        let grown = self.chain.bytes().saturating_sub(self.report.log_bytes);
+        if self.look_due <= now.moment || grown >= self.segment_bytes / EARLY_SHARE {
+            self.look_due = now.moment + LOOK;
+            if let Some(data) = data_bytes {
+                self.look_at_space(data)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Has everything on disk, for a node that stops.
+    pub(crate) fn close(mut self, now: Now) -> io::Result<()> {
+        if self.blocks.is_empty() && self.vouch_due == Moment::NEVER {
+            return Ok(());
+        }
+        self.write()?;
+        self.sync()?;
+        self.vouch(now);
+        self.write()?;
+        self.sync()
+    }
+
+    fn vouch(&mut self, now: Now) {
+        self.blocks.push_back(Block { wall: now.wall, ..Block::new(0, 0, 0) });
+        self.vouch_due = Moment::NEVER;
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        if self.chain.open_bytes().is_none() {
+            self.chain.begin_segment()?;
+        }
+        while self.written < self.blocks.len() {
+            if self.chain.open_bytes() >= Some(self.segment_bytes) {
+                self.sync()?;
+                self.chain.begin_segment()?;
+            }
+            self.chain.append(&mut self.blocks[self.written])?;
+            self.written += 1;
+        }
+        Ok(())
+    }
+
+    /// Waits until all that is written is on disk.
+    fn sync(&mut self) -> io::Result<()> {
+        // The system tells of a failure once, and might tell the other of two syncs.
+        self.end_sync(true)?;
+        if self.written > 0 {
+            self.chain.sync()?;
+            self.take_synced(self.written);
+        }
+        Ok(())
+    }
+
+    fn end_sync(&mut self, wait: bool) -> io::Result<()> {
+        if let Some(count) = self.syncing
+            && let Some(result) = self.chain.directory.end_sync(wait)
+        {
+            self.syncing = None;
+            result?;
+            self.take_synced(count);
+        }
+        Ok(())
+    }
+
+    fn take_synced(&mut self, count: usize) {
+        self.written -= count;
+        for block in self.blocks.drain(..count) {
+            self.chain.note_synced(&block);
+            let synced = &mut self.synced[usize::from(block.shard)];
+            *synced = block.ticket.max(*synced);
+            if let Some(rewrite) = &mut self.rewrite {
+                rewrite.shards_left -= usize::from(block.ends_rewrite);
+            }
+        }
+    }
+
+    /// No sync is tried twice on one file: the system may have dropped the pages, and say yes.
+    fn give_segment_up(&mut self) {
+        // Whatever becomes of it, what is not known to be on disk is written again.
+        drop(self.end_sync(true));
+        self.chain.abandon_segment();
+        self.written = 0;
+    }
+
+    fn look_at_space(&mut self, data: u64) -> io::Result<()> {
+        let (log, free) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
+        let space = Space { segment: self.segment_bytes, log, free, data };
+        (self.report.log_bytes, self.report.free_bytes) = (log, free);
+        self.report.is_full = space.is_full(self.rewrite.map_or(0, |rewrite| rewrite.image_bytes));
+        if self.rewrite.is_none() && space.wants_rewrite(self.chain.files()) {
+            self.sync()?;
+            let (first_segment, shards_left) = (self.chain.begin_segment()?, self.synced.len());
+            self.rewrite = Some(Rewrite { first_segment, shards_left, image_bytes: 0 });
+            self.report.rewrites += 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,172 @@
+//! The segments of a log, one behind the other. Each step leaves files that can be read, wherever
+//! the power goes.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use piccolo_schema::ids::NodeId;
+
+use crate::disk::directory::Directory;
+use crate::disk::message::Block;
+use crate::disk::node_file::NodeFile;
+use crate::disk::reader::Reader;
+use crate::disk::segment::{BlockHead, SEGMENT_HEAD_BYTES, SegmentHead, name_of, number_of};
+
+/// A segment has this name until its head is on disk.
+const UNBORN: &str = "next.tmp";
+
+/// The segments of a log that is being written.
+#[derive(Debug)]
+pub(crate) struct Chain<D> {
+    pub(super) directory: D,
+    node: NodeFile,
+    life: NodeId,
+    /// Bytes of each that has blocks and is not open, by number.
+    closed: BTreeMap<u64, u64>,
+    open: Option<Open>,
+    /// The last block that is on disk.
+    synced_block: u64,
+}
+
+/// The segment that blocks go into.
+#[derive(Debug)]
+struct Open {
+    number: u64,
+    name: String,
+    seed: u64,
+    next_block: u64,
+    bytes: u64,
+    synced_bytes: u64,
+}
+
+impl<D: Directory> Chain<D> {
+    /// Goes on behind what `reader` has read, which is all.
+    pub(crate) fn resume(
+        mut directory: D,
+        node: NodeFile,
+        reader: &Reader,
+        life: NodeId,
+    ) -> io::Result<Self> {
+        // A process that was killed has left its last words with the system only.
+        node.make_sure(&mut directory)?;
+        let mut closed = BTreeMap::new();
+        for found in &reader.segments {
+            let (number, name) = (found.head.number, name_of(found.head.number));
+            directory.sync(&name)?;
+            directory.close(&name);
+            closed.extend(
+                (found.head.first_block < reader.next_block).then_some((number, found.bytes)),
+            );
+        }
+        Ok(Self { directory, node, life, closed, open: None, synced_block: reader.next_block - 1 })
+    }
+
+    /// Of all segments.
+    pub(super) fn bytes(&self) -> u64 {
+        self.closed.values().sum::<u64>() + self.open_bytes().unwrap_or(0)
+    }
+
+    pub(super) fn files(&self) -> u64 {
+        self.closed.len() as u64 + 1
+    }
+
+    /// Of the segment that blocks go into, if there is one.
+    pub(super) fn open_bytes(&self) -> Option<u64> {
+        self.open.as_ref().map(|open| open.bytes)
+    }
+
+    pub(super) fn unsynced_bytes(&self) -> u64 {
+        self.open.as_ref().map_or(0, |open| open.bytes - open.synced_bytes)
+    }
+
+    /// Begins a segment behind the last block that is on disk, and returns its number. It takes the
+    /// place of one without blocks, so that a disk that fails again and again makes no more files.
+    pub(super) fn begin_segment(&mut self) -> io::Result<u64> {
+        self.close_segment();
+        let number =
+            self.closed.last_key_value().map_or(self.node.segments.start, |(last, _)| last + 1);
+        let (cluster, first_block) = (self.node.cluster, self.synced_block + 1);
+        let (head, name) =
+            (SegmentHead { cluster, life: self.life, number, first_block }, name_of(number));
+        self.directory.write(UNBORN, 0, &head.bytes())?;
+        self.directory.sync(UNBORN)?;
+        self.directory.rename(UNBORN, &name)?;
+        self.directory.sync_names()?;
+        self.node.segments.end = number + 1;
+        self.forget_before(self.node.segments.start)?;
+        let bytes = SEGMENT_HEAD_BYTES as u64;
+        self.open = Some(Open {
+            number,
+            name,
+            seed: head.seed(),
+            next_block: first_block,
+            bytes,
+            synced_bytes: bytes,
+        });
+        Ok(number)
+    }
+
+    fn close_segment(&mut self) {
+        let Some(open) = self.open.take() else { return };
+        self.directory.close(&open.name);
+        if open.synced_bytes > SEGMENT_HEAD_BYTES as u64 {
+            self.closed.insert(open.number, open.synced_bytes);
+        }
+    }
+
+    /// Writes no more to the open segment, and cuts off what is not known to be on disk: the system
+    /// may show it to the next start, and yet never write it.
+    pub(super) fn abandon_segment(&mut self) {
+        if let Some(open) = &self.open {
+            // If that fails too, the head of the next segment says that it does not count.
+            drop(self.directory.truncate(&open.name, open.synced_bytes));
+        }
+        self.close_segment();
+    }
+
+    pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
+        let open = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let Block { item_bytes, shard, wall, .. } = *block;
+        let head = BlockHead {
+            item_bytes,
+            shard,
+            number: open.next_block,
+            synced: self.synced_block,
+            wall,
+        };
+        head.seal(&mut block.bytes, open.seed);
+        self.directory.write(&open.name, open.bytes, &block.bytes)?;
+        open.bytes += block.bytes.len() as u64;
+        open.next_block += 1;
+        Ok(())
+    }
+
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.directory.sync(&self.open.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
+    }
+
+    pub(super) fn begin_sync(&mut self) -> io::Result<()> {
+        self.directory.begin_sync(&self.open.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
+    }
+
+    /// The next block is on disk.
+    pub(super) fn note_synced(&mut self, block: &Block) {
+        self.synced_block += 1;
+        if let Some(open) = &mut self.open {
+            open.synced_bytes += block.bytes.len() as u64;
+        }
+    }
+
+    /// Says in the file `node` that segments count from this one on, and then removes older ones.
+    pub(super) fn forget_before(&mut self, number: u64) -> io::Result<()> {
+        self.node.segments.start = number;
+        self.node.write(&mut self.directory)?;
+        self.closed = self.closed.split_off(&number);
+        for name in self.directory.names()? {
+            if number_of(&name).is_some_and(|old| old < number) {
+                self.directory.remove(&name)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! A data directory in the file system.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::num::NonZeroU64;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use rustix::fs::{Advice, fadvise, statfs, statvfs};
+
+use crate::disk::{Directory, DiskError};
+
+/// How often, and after how long, a lock is tried again: the process before may still be ending.
+const LOCK_TRIES: u32 = 200;
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
+/// Bytes at the end of a file that stay in the system's cache, since more is written there.
+const CACHED_BYTES: u64 = 1 << 20;
+/// File systems by their magic numbers (source: statfs(2)), and what to know of each.
+const CAVEATS: [(i128, &str); 3] = [
+    (0x0102_1994, "is in memory (tmpfs): it is gone with the machine or the container"),
+    (0x794c_7630, "is in a container's own layer (overlayfs): it is gone with the container"),
+    (0x6969, "is on NFS, which may lose the lock that keeps a second node out of it"),
+];
+
+/// A data directory in the file system.
+#[derive(Debug)]
+pub(crate) struct Folder {
+    path: PathBuf,
+    /// Held by whoever writes.
+    lock: Option<File>,
+    files: BTreeMap<String, Arc<File>>,
+    syncer: Option<Syncer>,
+}
+
+/// The thread that syncs while another one writes on.
+#[derive(Debug)]
+struct Syncer {
+    files: Sender<Arc<File>>,
+    results: Receiver<io::Result<()>>,
+}
+
+impl Folder {
+    /// One that is only read, and may be in use.
+    pub(crate) fn to_read(path: &Path) -> Self {
+        Self { path: path.to_owned(), lock: None, files: BTreeMap::new(), syncer: None }
+    }
+
+    /// Makes the directory if there is none, and takes it for this process alone.
+    pub(crate) fn lock(path: &Path) -> Result<Self, DiskError> {
+        let file = make(path).and_then(|()| options(true).create(true).open(path.join("lock")));
+        let file = file.map_err(|error| explained(path, error.into()))?;
+        for tried in 0..LOCK_TRIES {
+            match file.try_lock() {
+                Ok(()) => {
+                    // A courtesy, for which a full disk may have no room.
+                    drop(file.write_all_at(format!("{:<10}\n", std::process::id()).as_bytes(), 0));
+                    return Ok(Self { lock: Some(file), ..Self::to_read(path) });
+                }
+                Err(TryLockError::Error(error)) => return Err(error.into()),
+                Err(TryLockError::WouldBlock) if tried == 0 => {
+                    log::info!("{} is in use: waiting 10 s for it", path.display());
+                }
+                Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_PAUSE),
+            }
+        }
+        let holder = fs::read_to_string(path.join("lock")).unwrap_or_default();
+        Err(DiskError::InUse(holder.chars().filter(char::is_ascii_digit).collect()))
+    }
+
+    /// What an operator should know of its file system.
+    pub(super) fn caveat(&self) -> Option<&'static str> {
+        let kind = i128::from(statfs(&self.path).ok()?.f_type);
+        CAVEATS.iter().find(|(magic, _)| *magic == kind).map(|(_, caveat)| *caveat)
+    }
+
+    fn file(&mut self, name: &str, create: bool) -> io::Result<&Arc<File>> {
+        if !self.files.contains_key(name) {
+            let file = options(self.lock.is_some()).create(create).open(self.path.join(name));
+            let file =
+                file.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
+            self.files.insert(name.to_owned(), Arc::new(file));
+        }
+        Ok(&self.files[name])
+    }
+}
+
+impl Directory for Folder {
+    fn names(&mut self) -> io::Result<Vec<String>> {
+        fs::read_dir(&self.path)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
+    }
+
+    fn open(&mut self, name: &str) -> io::Result<u64> {
+        Ok(self.file(name, false)?.metadata()?.len())
+    }
+
+    fn close(&mut self, name: &str) {
+        self.files.remove(name);
+    }
+
+    fn read(&mut self, name: &str, at: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.file(name, false)?.read_exact_at(bytes, at)
+    }
+
+    fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file(name, true)?.write_all_at(bytes, at)
+    }
+
+    fn truncate(&mut self, name: &str, bytes: u64) -> io::Result<()> {
+        self.file(name, false)?.set_len(bytes)
+    }
+
+    fn sync(&mut self, name: &str) -> io::Result<()> {
+        sync(self.file(name, false)?)
+    }
+
+    fn begin_sync(&mut self, name: &str) -> io::Result<()> {
+        let file = Arc::clone(self.file(name, false)?);
+        let syncer = match &mut self.syncer {
+            Some(syncer) => syncer,
+            none => none.insert(Syncer::start(thread::current())?),
+        };
+        syncer.files.send(file).map_err(|_| ErrorKind::BrokenPipe.into())
+    }
+
+    fn end_sync(&mut self, wait: bool) -> Option<io::Result<()>> {
+        let results = &self.syncer.as_ref()?.results;
+        if wait { results.recv().ok() } else { results.try_recv().ok() }
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+        self.close(from);
+        self.close(to);
+        fs::rename(self.path.join(from), self.path.join(to))
+    }
+
+    fn remove(&mut self, name: &str) -> io::Result<()> {
+        self.close(name);
+        fs::remove_file(self.path.join(name))
+    }
+
+    fn sync_names(&mut self) -> io::Result<()> {
+        File::open(&self.path)?.sync_all()
+    }
+
+    fn free_bytes(&mut self) -> io::Result<u64> {
+        let system = statvfs(&self.path)?;
+        // Some file systems do not count.
+        Ok(if system.f_blocks == 0 { 1 << 60 } else { system.f_bavail * system.f_frsize })
+    }
+}
+
+impl Syncer {
+    /// Starts one that wakes `writer` whenever it is done.
+    fn start(writer: Thread) -> io::Result<Self> {
+        let ((files, due), (tell, results)) = (mpsc::channel::<Arc<File>>(), mpsc::channel());
+        thread::Builder::new().name("log-sync".into()).spawn(move || {
+            while due.recv().is_ok_and(|file| tell.send(sync(&file)).is_ok()) {
+                writer.unpark();
+            }
+        })?;
+        Ok(Self { files, results })
+    }
+}
+
+/// Syncs a file, and gives its pages back: nobody reads them, and they count in a container.
+fn sync(file: &File) -> io::Result<()> {
+    let bytes = file.metadata()?.len();
+    file.sync_data()?;
+    if let Some(done) = NonZeroU64::new(bytes - bytes % CACHED_BYTES) {
+        fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
+    }
+    Ok(())
+}
+
+fn options(write: bool) -> fs::OpenOptions {
+    let mut options = File::options();
+    options.read(true).write(write).mode(0o600);
+    options
+}
+
+/// Makes a directory and those above it, each known to the disk.
+fn make(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
+    make(parent)?;
+    DirBuilder::new().mode(0o700).recursive(true).create(&path)?;
+    File::open(parent)?.sync_all()
+}
+
+/// An error about `path`, with whose that is if it is not for this process.
+pub(super) fn explained(path: &Path, error: DiskError) -> DiskError {
+    use ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem};
+    match error {
+        DiskError::Io(error)
+            if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | NotADirectory) =>
+        {
+            let node = std::path::absolute(path.join("node")).unwrap_or_default();
+            let owner = node
+                .ancestors()
+                .find_map(|path| path.metadata().ok())
+                .map_or(0, |found| found.uid());
+            DiskError::Forbidden { error, owner, user: rustix::process::geteuid().as_raw() }
+        }
+        other => other,
+    }
+}

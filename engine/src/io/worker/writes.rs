@@ -1,0 +1,66 @@
+//! What a shard has to send, given to the system in fair parts.
+
+use super::Worker;
+use crate::shard::StreamKey;
+
+/// Bytes that one client is sent in one turn at most, of long values: giving the system 64 MiB
+/// takes some 20 ms.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// Bytes that clients are sent in one turn together, some 0.2 ms, but for those below.
+const WRITE_BYTES_ALL: usize = 1 << 20;
+
+/// Bytes that each is sent even then: usual replies.
+const WRITE_BYTES_LEAST: usize = 16 << 10;
+
+impl Worker {
+    /// Writes to each connection that has something to send, once; first to those that wait for it.
+    pub(super) fn flush(&mut self) {
+        let mut left = WRITE_BYTES_ALL;
+        let mut queue = std::mem::take(&mut self.unwritten).into_iter();
+        while left > 0
+            && let Some(key) = queue.next()
+        {
+            if let Some(Some(socket)) = self.sockets.get_mut(key.index as usize) {
+                socket.queued &= socket.key != key;
+            }
+            left = left.saturating_sub(self.write(key, WRITE_BYTES));
+        }
+        // Those that had their part come behind those that had none.
+        let again = std::mem::replace(&mut self.unwritten, queue.collect());
+        self.unwritten.extend(again);
+        while let Some(key) = self.shard.hold().dirty() {
+            let most = WRITE_BYTES.min(left.max(WRITE_BYTES_LEAST));
+            left = left.saturating_sub(self.write(key, most));
+        }
+    }
+
+    /// Writes what the system takes, to a client `most` bytes; the rest waits for the next turn.
+    /// Returns how many bytes that were.
+    fn write(&mut self, key: StreamKey, most: usize) -> usize {
+        let Some(Some(socket)) = self.sockets.get_mut(key.index as usize) else { return 0 };
+        if socket.key != key || socket.connecting || socket.queued {
+            return 0;
+        }
+        let most = if socket.link { usize::MAX } else { most };
+        let mut written = 0;
+        loop {
+            let output = self.shard.hold().output(key);
+            let now = output.len().min(most - written);
+            let taken = socket.write(&output[..now]);
+            let Some(bytes) = taken.filter(|bytes| !self.shard.hold().sent(key, *bytes)) else {
+                self.drop_socket(key);
+                return written;
+            };
+            written += bytes;
+            if bytes < now || self.shard.hold().output(key).is_empty() {
+                return written;
+            }
+            if written == most {
+                socket.queued = true;
+                self.unwritten.push(key);
+                return written;
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What clients are told of the disk: INFO persistence, LASTSAVE and WAITAOF.
+
+use crate::disk::SyncPolicy;
+use crate::disk::message::DiskTrouble;
+use crate::resp::{Args, Reply, number};
+use crate::shard::context::Context;
+
+const NO_DISK: &str = "ERR WAITAOF cannot be used: no appendonly file is kept here";
+const NOT_ALWAYS: &str = "ERR WAITAOF cannot be used: only with --sync always is it known when a \
+                          write is on disk";
+
+/// The fields of INFO persistence.
+pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
+    let (is_loading, has_disk) = (context.is_loading(), context.settings.disk.is_some());
+    let mut fields = vec![
+        ("loading", u8::from(is_loading).to_string()),
+        ("rdb_bgsave_in_progress", "0".into()),
+        ("aof_enabled", u8::from(has_disk).to_string()),
+        ("rdb_last_save_time", last_save(context).to_string()),
+    ];
+    let (log, journals) =
+        (&context.shared[0].log, || context.shared.iter().map(|shared| &shared.journal));
+    if has_disk {
+        let fails = journals().any(|journal| journal.state.get() > DiskTrouble::Late.state());
+        let delays: u64 = journals().map(|journal| journal.delays.get()).sum();
+        fields.extend([
+            ("aof_rewrite_in_progress", log.rewriting.get().to_string()),
+            ("aof_last_write_status", if fails { "err" } else { "ok" }.into()),
+            ("aof_current_size", log.bytes.get().to_string()),
+            ("aof_delayed_fsync", delays.to_string()),
+        ]);
+    }
+    if has_disk && is_loading {
+        let (ratio, spent) =
+            (log.read_ratio(), context.now.moment.since(context.began).as_secs_f64());
+        let left = if ratio > 0.0 { spent * (1.0 - ratio) / ratio } else { 1.0 };
+        fields.extend([
+            ("loading_total_bytes", log.bytes_to_read.get().to_string()),
+            ("loading_loaded_bytes", log.bytes_read.get().to_string()),
+            ("loading_loaded_perc", format!("{:.2}", 100.0 * ratio)),
+            ("loading_eta_seconds", format!("{left:.0}")),
+        ]);
+    }
+    fields
+}
+
+/// The second up to which all that the node holds is on disk; without a disk, when it began.
+pub(super) fn last_save(context: &Context) -> u64 {
+    let saved = context.shared.iter().map(|shared| shared.journal.saved_until.get());
+    saved.min().unwrap_or(0).max(context.began_wall.0) / 1000
+}
+
+/// WAITAOF answers at once: under `always` each write that was answered is on disk.
+pub(super) fn wait_aof(context: &Context, args: &Args<'_>, reply: &mut Reply<'_>) {
+    let is_count = |word| number::parse_i64(word).is_some_and(|count| count >= 0);
+    match context.settings.disk.as_ref().map(|disk| disk.sync) {
+        None => reply.error(NO_DISK),
+        Some(SyncPolicy::EverySecond | SyncPolicy::Never) => reply.error(NOT_ALWAYS),
+        Some(SyncPolicy::Always) if args.iter().skip(1).all(is_count) => {
+            reply.array(2);
+            reply.integer(1);
+            reply.integer(0);
+        }
+        Some(SyncPolicy::Always) => reply.error("ERR value is not an integer or out of range"),
+    }
+}

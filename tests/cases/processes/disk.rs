@@ -1,0 +1,223 @@
+//! A node that keeps its keys in a data directory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use crate::harness::process::{folder, piccolo, run, run_well, show};
+use crate::harness::wait::pass;
+use crate::harness::{Client, Node, Reply, Stopwatch, until};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+fn node_on(data: &Path, sync: &str) -> Node {
+    Node::new("a", data.parent().unwrap()).flags([
+        "--create",
+        "--data-dir",
+        data.to_str().unwrap(),
+        "--sync",
+        sync,
+    ])
+}
+
+/// Starts it, and returns a client once it has read its log.
+fn start(node: &mut Node) -> Client {
+    node.start();
+    until(LIMIT, "the node answers", || {
+        let mut client = Client::try_connect(node.client).map_err(|_| node.running().printed())?;
+        match client.call(&["DBSIZE"]).error() {
+            Some(text) if text.starts_with("LOADING") => Err(text.to_owned()),
+            Some(text) => panic!("{text}"),
+            None => Ok(client),
+        }
+    })
+}
+
+/// Value and end of every key.
+fn contents(client: &mut Client) -> BTreeMap<String, [Reply; 2]> {
+    let Reply::Array(keys) = client.call(&["KEYS", "*"]) else { panic!("KEYS is refused") };
+    let entry =
+        |key: String| (key.clone(), ["GET", "PEXPIRETIME"].map(|name| client.call(&[name, &key])));
+    keys.iter().map(Reply::text).map(entry).collect()
+}
+
+/// Counts up until the node is gone. Returns when each number was acknowledged, and the last.
+fn count(address: SocketAddr, key: &str, watch: Stopwatch) -> (Vec<Duration>, i64) {
+    let (mut client, mut times, mut last) = (Client::connect(address), Vec::new(), 0);
+    while let Ok(reply) = client.try_call(&["INCR", key]) {
+        let Reply::Integer(number) = reply else { panic!("{reply:?}") };
+        times.push(watch.passed());
+        last = number;
+    }
+    (times, last)
+}
+
+/// Kills a node under load again and again. Returns for each time how old the oldest write was that
+/// had been acknowledged and is lost, sorted.
+fn losses(sync: &str) -> Vec<Option<Duration>> {
+    let kills: u64 = std::env::var("PICCOLO_CRASHES").map_or(5, |count| count.parse().unwrap());
+    let mut node = node_on(&folder("disk-kill").join("data"), sync);
+    let (keys, address) = (["k", "k1", "k2", "k3", "k4", "k5", "k6", "k7"], node.client);
+    let (mut losses, mut writes) = (Vec::new(), 0);
+    start(&mut node);
+    for kill in 0..kills {
+        let watch = Stopwatch::start();
+        let counted = std::thread::scope(|scope| {
+            let counters = keys.map(|key| scope.spawn(move || count(address, key, watch)));
+            pass(Duration::from_millis(150 + kill * 37 % 200));
+            node.kill();
+            counters.map(|counter| counter.join().unwrap())
+        });
+        let end =
+            counted.iter().filter_map(|(times, _)| times.last().copied()).max().unwrap_or_default();
+        let mut client = start(&mut node);
+        let lost = keys.iter().zip(&counted).filter_map(|(key, (times, last))| {
+            let Reply::Integer(kept) = client.call(&["INCRBY", key, "0"]) else { panic!("{key}") };
+            writes += times.len();
+            (kept < *last).then(|| end.saturating_sub(times[times.len() - (last - kept) as usize]))
+        });
+        losses.push(lost.max());
+    }
+    losses.sort_unstable();
+    let (median, most) = (losses[losses.len() / 2], losses[losses.len() - 1]);
+    show(&format!(
+        "{sync}: {kills} kills, {writes} writes; lost: median {median:?}, most {most:?}"
+    ));
+    assert!(writes > 0);
+    losses
+}
+
+#[test]
+fn with_always_a_kill_loses_nothing_that_was_acknowledged() {
+    assert!(losses("always").iter().all(Option::is_none));
+}
+
+#[test]
+fn with_everysec_a_kill_loses_the_last_moment_at_most() {
+    let losses = losses("everysec");
+    assert!(losses[losses.len() / 2] < Some(Duration::from_millis(100)), "{losses:?}");
+}
+
+#[test]
+fn a_node_that_stops_has_everything_again_and_so_has_its_backup() {
+    let case = folder("disk-stop");
+    let (data, copy) = (case.join("new data"), case.join("copy"));
+    let mut node = node_on(&data, "never");
+    let mut client = start(&mut node);
+    let lines = [
+        "SET flushed 1",
+        "FLUSHALL",
+        "MSET a 1 b 2 {c} 3",
+        "DEL b",
+        "RENAME {c} {c}d",
+        "EXPIRE a 999",
+        "SETRANGE long 900000 x",
+        "APPEND long y",
+        "MULTI",
+        "SETRANGE {t}1 40000000 x",
+        "SETRANGE {t}2 40000000 y",
+        "EXEC",
+        "DEL {t}1",
+    ];
+    for line in lines {
+        assert_eq!(client.call(&line.split(' ').collect::<Vec<_>>()).error(), None, "{line}");
+    }
+    let before = contents(&mut client);
+    assert_eq!(before.keys().collect::<Vec<_>>(), ["a", "long", "{c}d", "{t}2"]);
+    client.call(&["SET", "ends", "1", "PX", "1"]);
+    node.stop();
+    assert!(contents(&mut start(&mut node)) == before);
+    run_well(Command::new(piccolo()).arg("backup").arg(&copy).arg("--data-dir").arg(&data));
+    assert!(contents(&mut start(&mut node_on(&copy, "always"))) == before);
+}
+
+#[test]
+fn a_directory_that_cannot_be_used_says_why() {
+    let case = folder("disk-refused");
+    let data = case.join("data");
+    let mut node = node_on(&data, "always");
+    assert_eq!(start(&mut node).call(&["SET", "k", "precious"]), Reply::ok());
+    let refused = |node: Node, code, words: &str| {
+        let (status, printed) = run(&mut node.command());
+        assert!(status.code() == Some(code) && printed.contains(words), "{status}: {printed}");
+    };
+    let mut newcomer = Node::new("b", &case).flags(["--join", &node.peer.to_string()]);
+    newcomer.start();
+    refused(node_on(&data, "always"), 1, &format!("in use by process {}", node.running().pid()));
+    until(LIMIT, "a newcomer is told", || {
+        let printed = newcomer.running().printed();
+        printed.contains("stays alone").then_some(()).ok_or(printed)
+    });
+    node.stop();
+    let mut other = node_on(&data, "always");
+    other.name = "b".into();
+    refused(other, 2, "belongs to the node a");
+    let segment = data.join("0000000000000001.segment");
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(8).position(|word| word == b"precious").unwrap();
+    bytes[at] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    refused(node, 2, "0000000000000001.segment is damaged at byte");
+}
+
+/// A small file system, for as long as this is kept. Only root can make one.
+struct SmallDisk(PathBuf);
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        run(Command::new("umount").arg("--lazy").arg(&self.0));
+    }
+}
+
+#[test]
+fn a_small_disk_is_written_over_many_times_and_refuses_only_while_it_is_full() {
+    let disk = SmallDisk(folder("disk-full").join("data"));
+    fs::create_dir(&disk.0).unwrap();
+    run_well(Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"]).arg(&disk.0));
+    let mut node = node_on(&disk.0, "everysec");
+    let mut client = start(&mut node);
+    for number in 0..20_000 {
+        let (key, value) = ((number % 500).to_string(), format!("{number:010000}"));
+        assert_eq!(client.call(&["SET", &key, &value]), Reply::ok(), "{number}");
+    }
+    fs::write(disk.0.join("filler"), vec![1; 48 << 20]).unwrap_err();
+    let mut fillers = 0..;
+    until(LIMIT, "writes are refused", || {
+        // A rewrite that was just ending may have made room.
+        drop(fs::write(disk.0.join(format!("filler{:?}", fillers.next())), vec![1; 48 << 20]));
+        let reply = client.call(&["INCR", "count"]);
+        let is_full =
+            reply.error().is_some_and(|text| text.starts_with("MISCONF") && text.contains("full"));
+        is_full.then_some(()).ok_or(format!("{reply:?}"))
+    });
+    assert_eq!(client.call(&["STRLEN", "7"]), Reply::Integer(10_000));
+    run_well(Command::new("find").arg(&disk.0).args(["-name", "filler*", "-delete"]));
+    until(LIMIT, "writes are taken", || {
+        client.call(&["INCR", "count"]).error().map_or(Ok(()), |text| Err(text.to_owned()))
+    });
+    let before = contents(&mut client);
+    node.stop();
+    assert!(contents(&mut start(&mut node)) == before);
+}
+
+/// It was written with three shards, rewritten under load, and has a torn end. It never changes:
+/// every later version has to open it whole.
+#[test]
+fn a_directory_of_the_first_format_opens_whole() {
+    let case = folder("disk-format-1");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/format-1.tar.gz");
+    run_well(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(&case));
+    let mut node = node_on(&case.join("data"), "everysec");
+    let entry = |value: String, end| [Reply::bulk(value.as_bytes()), Reply::Integer(end)];
+    let numbered = (1..300).map(|number| {
+        (format!("{{{}}}{number}", number % 3), entry(format!("{number:02000}"), -1))
+    });
+    let mut wanted: BTreeMap<_, _> = numbered.collect();
+    wanted.insert("ends".into(), entry("late".into(), 32_503_680_000_000));
+    wanted.insert("patched".into(), entry("\0".repeat(300_000) + "xy", -1));
+    wanted.insert("typed".into(), entry("{}".into(), -1));
+    assert!(contents(&mut start(&mut node)) == wanted);
+}

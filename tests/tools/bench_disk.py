@@ -1,0 +1,190 @@
+#!/usr/bin/env python3
+"""What a data directory costs, beside a node without one and beside redis-server with its own.
+
+cost    CPU of all threads for a SET with everysec, a million keys of 100 bytes. Rewrites of the log
+        come as they do, and are part of it.
+load    Seconds until so many keys (--keys) of 116 bytes are read back by two shards, beside
+        redis-server with its rewritten file; and memory while loading and while rewriting.
+stuck   What a GET waits at most, but for one in a thousand, beside writes and a disk that stands
+        still for 3 s. Root only: it freezes a file system of its own.
+
+  bench_disk.py --piccolo target/release/piccolo --loadgen target/release/loadgen [WHAT ...]
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import statistics
+import subprocess
+import tempfile
+import time
+
+from goals import Goals
+from nodes import cluster, until
+from resp import Client, Refused
+from servers import cpu_s, free_ports
+
+# Pipeline: requests of a round, and CPU at most over a node without a disk and over redis-server.
+COST_GOALS = {1: (200_000, 1.05, 0.85), 16: (2_000_000, 1.6, 0.50)}
+STILL_SECONDS = 3
+
+
+class Redis:
+    """redis-server with an appendonly file."""
+
+    def __init__(self, folder):
+        self.folder, self.ports = folder, {"client": free_ports(1)[0]}
+        self.start()
+        await_loaded(self)
+
+    def start(self):
+        command = ["redis-server", "--port", str(self.ports["client"]), "--bind", "127.0.0.1"]
+        command += ["--save", "", "--appendonly", "yes"]
+        self.process = subprocess.Popen(command, cwd=self.folder, stdout=subprocess.DEVNULL)
+
+    def close(self):
+        stop(self)
+
+
+def stop(server):
+    server.process.terminate()
+    server.process.wait()
+
+
+def call(server, *words):
+    return Client(server.ports["client"]).call(*words)
+
+
+def await_loaded(server):
+    def answers():
+        with contextlib.suppress(OSError, Refused):
+            return call(server, "DBSIZE")
+
+    if not until(600, answers):
+        raise TimeoutError("a server does not come up")
+
+
+def node(args, stack, shards, folder=None):
+    flags = [f"--shards={shards}", "--pin=off"] + ([f"--data-dir={folder}/data"] if folder else [])
+    return stack.enter_context(cluster(args.piccolo, 1, flags))[0]
+
+
+def loadgen(args, verb, server, *flags):
+    return [args.loadgen, verb, f"resp://127.0.0.1:{server.ports['client']}", *map(str, flags)]
+
+
+def quietly(command):
+    return subprocess.run(command, check=True, capture_output=True).stdout
+
+
+def micros_of_set(server, pipeline, requests):
+    command = ["redis-benchmark", "-p", server.ports["client"], "-t", "set", "-n", requests, "-q"]
+    before = cpu_s([server.process])
+    quietly(map(str, [*command, "-r", 1_000_000, "-d", 100, "-P", pipeline]))
+    await_rewritten(server)
+    return (cpu_s([server.process]) - before) * 1e6 / requests
+
+
+def await_rewritten(server):
+    until(600, lambda: b"aof_rewrite_in_progress:1" not in call(server, "INFO", "persistence"))
+
+
+def cost(args, goals, stack, folder):
+    redis = stack.enter_context(contextlib.closing(Redis(folder)))
+    servers = [node(args, stack, 1, folder), node(args, stack, 1), redis]
+    for server in servers:
+        micros_of_set(server, 64, 3_000_000)
+    for pipeline, (requests, *allowed) in COST_GOALS.items():
+        rounds = [
+            [micros_of_set(server, pipeline, requests) for server in servers]
+            for _ in range(args.rounds)
+        ]
+        medians = ", ".join(f"{statistics.median(one):.2f}" for one in zip(*rounds, strict=True))
+        print(f"pipeline {pipeline}, us with a disk, without, of redis-server: {medians}")
+        for place, other in enumerate(["no disk", "redis-server"]):
+            ratio = statistics.median(one[0] / one[place + 1] for one in rounds)
+            goals.at_most(f"pipeline {pipeline} over {other}", ratio, allowed[place])
+
+
+def memory_kib(server, field):
+    with open(f"/proc/{server.process.pid}/status") as status:
+        return int(status.read().split(f"{field}:")[1].split()[0])
+
+
+def seconds_to_load(server):
+    stop(server)
+    began = time.monotonic()
+    server.start()
+    await_loaded(server)
+    return time.monotonic() - began
+
+
+def load(args, goals, stack, folder):
+    ours, redis = node(args, stack, 2, folder), Redis(folder)
+    stack.callback(redis.close)
+    fill = ["--keys", args.keys, "-P", 64]
+    for server in (ours, redis):
+        quietly(loadgen(args, "load", server, *fill))
+    await_rewritten(redis)
+    call(redis, "BGREWRITEAOF")
+    await_rewritten(redis)
+    seconds = [seconds_to_load(server) for server in (ours, redis)]
+    print(f"seconds to load: piccolo {seconds[0]:.1f}, redis-server {seconds[1]:.1f}")
+    goals.holds("all keys are back", int(call(ours, "DBSIZE")) == args.keys)
+    goals.at_most("time over redis-server's", seconds[0] / seconds[1], 0.5)
+    data_kib = ours.metrics()["piccolo_memory_used_bytes"] / 1024
+    goals.at_most("memory over data while loading", memory_kib(ours, "VmHWM") / data_kib, 1.1)
+    while not ours.metrics()['piccolo_log_written_bytes_total{kind="image"}']:
+        quietly(loadgen(args, "load", ours, *fill))
+    await_rewritten(ours)
+    goals.at_most("memory over data while rewriting", memory_kib(ours, "VmHWM") / data_kib, 1.1)
+
+
+def stuck(args, goals, stack, folder):
+    image, disk = f"{folder}/image", f"{folder}/disk"
+    os.mkdir(disk)
+    quietly(["mkfs.ext4", image, "2G"])
+    quietly(["mount", "-o", "loop", image, disk])
+    stack.callback(quietly, ["umount", disk])
+    servers = [node(args, stack, 1, disk), node(args, stack, 1)]
+    rounds = [[wait_of_get(args, server, disk) for server in servers] for _ in range(args.rounds)]
+    frozen, plain = (statistics.median(waits) for waits in zip(*rounds, strict=True))
+    print(f"p99.9 of GET: {frozen:.0f} us beside the disk, {plain:.0f} without one")
+    goals.holds("writes have waited", b"aof_delayed_fsync:0" not in call(servers[0], "INFO"))
+
+
+def wait_of_get(args, server, disk):
+    flags = ["--rate", "5k", "--duration", f"{STILL_SECONDS + 1}s", "--format", "json"]
+    sets, gets = (
+        subprocess.Popen(
+            loadgen(args, "run", server, "--ratio", ratio, *flags), stdout=subprocess.PIPE
+        )
+        for ratio in ("set=1", "get=1")
+    )
+    quietly(["fsfreeze", "--freeze", disk])
+    try:
+        time.sleep(STILL_SECONDS)
+    finally:
+        quietly(["fsfreeze", "--unfreeze", disk])
+    sets.communicate()
+    return json.loads(gets.communicate()[0])["by_operation"][0]["service_us"]["p99_9"]
+
+
+def main():
+    benches = {"cost": cost, "load": load, "stuck": stuck}
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("what", nargs="*", help="cost, load, stuck; all unless said")
+    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--loadgen", default="target/release/loadgen")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--keys", type=int, default=10_000_000, help="that are read back")
+    args, goals = parser.parse_args(), Goals()
+    for what in args.what or benches:
+        with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+            benches[what](args, goals, stack, folder)
+    goals.end()
+
+
+if __name__ == "__main__":
+    main()
