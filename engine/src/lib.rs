@@ -19,6 +19,7 @@ pub mod long;
 mod measures;
 pub mod node;
 mod plural;
+pub mod rdb;
 pub mod resp;
 mod seldom;
 pub mod shard;

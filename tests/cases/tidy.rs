@@ -74,6 +74,7 @@ const PURE: &[&str] = &[
     "ring/src/",
     "gossip/src/",
     "engine/src/store/",
+    "engine/src/rdb/",
     "engine/src/resp/",
     "engine/src/command/",
     "engine/src/measures/",

@@ -5,7 +5,9 @@
 mod conversation;
 mod datagram;
 mod frame;
+mod rdb;
 mod resp;
+mod saved;
 mod spoken;
 
 use piccolo_tests::for_seeds;
@@ -33,6 +35,12 @@ fn frames_stand_damage() {
 fn commands_stand_damage() {
     let commands = spoken::commands();
     for_seeds("commands_stand_damage", 0..INPUTS, |seed| resp::hear(&damaged(seed, 1, &commands)));
+}
+
+#[test]
+fn rdb_files_stand_damage() {
+    let files = saved::files();
+    for_seeds("rdb_files_stand_damage", 0..INPUTS, |seed| rdb::hear(&damaged(seed, 1, &files)));
 }
 
 /// The reader damages true datagrams itself, as its input says.

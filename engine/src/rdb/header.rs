@@ -1,0 +1,62 @@
+//! The first bytes of a file: who wrote it, or what it is instead.
+
+use super::error::RdbError;
+
+pub(super) const HEADER_BYTES: usize = 9;
+
+/// How the files begin that backups are often packed into.
+const PACKERS: [(&[u8], &str); 6] = [
+    (b"\x1f\x8b", "gzip"),
+    (b"\x28\xb5\x2f\xfd", "zstd"),
+    (b"\xfd7zXZ", "xz"),
+    (b"BZh", "bzip2"),
+    (b"\x04\x22\x4d\x18", "lz4"),
+    (b"PK\x03\x04", "zip"),
+];
+
+/// The two went apart after version 11, and give new numbers different meanings.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    /// Version 14 is that of Redis 8.8.
+    Redis(u16),
+    /// Version 80, of Valkey 9.
+    Valkey,
+}
+
+impl Format {
+    /// By the first [`HEADER_BYTES`] of a file, or all of a shorter one.
+    pub(super) fn of(header: &[u8]) -> Result<Self, RdbError> {
+        let version = |name: &[u8]| str::from_utf8(header.strip_prefix(name)?).ok()?.parse().ok();
+        match (version(b"REDIS"), version(b"VALKEY")) {
+            (None, None) => Err(instead(header)),
+            _ if header.len() < HEADER_BYTES => Err(RdbError::Truncated(header.len() as u64)),
+            (Some(version @ 1..=14), _) => Ok(Self::Redis(version)),
+            (_, Some(80)) => Ok(Self::Valkey),
+            (Some(version), _) | (_, Some(version)) => Err(RdbError::Version(version)),
+        }
+    }
+
+    pub(super) fn has_checksum(self) -> bool {
+        !matches!(self, Self::Redis(..5))
+    }
+}
+
+/// Whether the bytes begin as a command, a time stamp or the manifest of an append-only file.
+pub(super) fn is_append_only(bytes: &[u8]) -> bool {
+    matches!(bytes, [b'*', b'1'..=b'9', ..])
+        || bytes.starts_with(b"#TS:")
+        || bytes.starts_with(b"file ")
+}
+
+fn instead(header: &[u8]) -> RdbError {
+    if header.is_empty() {
+        RdbError::Empty
+    } else if b"REDIS".starts_with(header) || b"VALKEY".starts_with(header) {
+        RdbError::Truncated(header.len() as u64)
+    } else if is_append_only(header) {
+        RdbError::AppendOnly
+    } else {
+        let packer = PACKERS.iter().find(|(start, _)| header.starts_with(start));
+        packer.map_or(RdbError::Foreign, |(_, name)| RdbError::Compressed(name))
+    }
+}

@@ -1,0 +1,128 @@
+//! The bytes of a file as numbers and strings, counted and summed on their way.
+
+use std::io::BufRead;
+
+use super::error::RdbError;
+use super::{crc64, lzf};
+
+#[derive(Debug)]
+pub(super) struct Input<R> {
+    source: R,
+    position: u64,
+    checksum: u64,
+}
+
+impl<R: BufRead> Input<R> {
+    pub(super) fn new(source: R) -> Self {
+        Self { source, position: 0, checksum: 0 }
+    }
+
+    pub(super) fn position(&self) -> u64 {
+        self.position
+    }
+
+    pub(super) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    pub(super) fn damaged(&self, what: &'static str) -> RdbError {
+        RdbError::Damaged { at: self.position, what }
+    }
+
+    /// So many bytes, or all that are left.
+    pub(super) fn up_to(&mut self, count: usize) -> Result<Vec<u8>, RdbError> {
+        let mut bytes = Vec::new();
+        match self.pass(count as u64, |piece| bytes.extend_from_slice(piece)) {
+            Ok(()) | Err(RdbError::Truncated(_)) => Ok(bytes),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn array<const BYTES: usize>(&mut self) -> Result<[u8; BYTES], RdbError> {
+        let (mut array, mut filled) = ([0; BYTES], 0);
+        self.pass(BYTES as u64, |piece| {
+            array[filled..][..piece.len()].copy_from_slice(piece);
+            filled += piece.len();
+        })?;
+        Ok(array)
+    }
+
+    pub(super) fn byte(&mut self) -> Result<u8, RdbError> {
+        self.array().map(|[byte]| byte)
+    }
+
+    pub(super) fn skip(&mut self, count: u64) -> Result<(), RdbError> {
+        self.pass(count, |_| ())
+    }
+
+    /// A number in 1, 2, 5 or 9 bytes, as lengths and counts are written.
+    pub(super) fn number(&mut self) -> Result<u64, RdbError> {
+        let first = self.byte()?;
+        self.number_from(first)
+    }
+
+    /// A string in any of its encodings. One of more than `bytes_max` is passed over.
+    pub(super) fn string(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
+        let integer = match self.byte()? {
+            0xc0 => i8::from_le_bytes(self.array()?).into(),
+            0xc1 => i16::from_le_bytes(self.array()?).into(),
+            0xc2 => i32::from_le_bytes(self.array()?),
+            0xc3 => return self.packed(bytes_max),
+            first => {
+                let count = self.number_from(first)?;
+                return self.bytes_if(count <= bytes_max as u64, count);
+            }
+        };
+        Ok(Some(integer.to_string().into_bytes()).filter(|text| text.len() <= bytes_max))
+    }
+
+    fn packed(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
+        let (packed, plain) = (self.number()?, self.number()?);
+        // At worst each byte has one in front of it.
+        if packed / 2 > plain {
+            return Err(self.damaged("a packed string is too long"));
+        }
+        let Some(packed) = self.bytes_if(plain <= bytes_max as u64, packed)? else {
+            return Ok(None);
+        };
+        let plain = lzf::unpack(&packed, plain as usize);
+        plain.map(Some).ok_or_else(|| self.damaged("a string cannot be unpacked"))
+    }
+
+    fn number_from(&mut self, first: u8) -> Result<u64, RdbError> {
+        Ok(match first {
+            0..0x40 => first.into(),
+            0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte()?]).into(),
+            0x80 => u32::from_be_bytes(self.array()?).into(),
+            0x81 => u64::from_be_bytes(self.array()?),
+            _ => return Err(self.damaged("a length is expected")),
+        })
+    }
+
+    /// Memory grows with the bytes that are there, not with what a length claims.
+    fn bytes_if(&mut self, wanted: bool, count: u64) -> Result<Option<Vec<u8>>, RdbError> {
+        if !wanted {
+            return self.skip(count).map(|()| None);
+        }
+        let mut bytes = Vec::new();
+        self.pass(count, |piece| bytes.extend_from_slice(piece))?;
+        Ok(Some(bytes))
+    }
+
+    fn pass(&mut self, mut count: u64, mut each: impl FnMut(&[u8])) -> Result<(), RdbError> {
+        while count > 0 {
+            let there = self.source.fill_buf()?;
+            let bytes = count.min(there.len() as u64);
+            if bytes == 0 {
+                return Err(RdbError::Truncated(self.position));
+            }
+            let piece = &there[..bytes as usize];
+            each(piece);
+            self.checksum = crc64::extend(self.checksum, piece);
+            self.source.consume(bytes as usize);
+            self.position += bytes;
+            count -= bytes;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,179 @@
+//! The records of a file, one after the other.
+
+use std::io::BufRead;
+
+use piccolo_schema::limits::KEY_BYTES_MAX;
+
+use super::error::RdbError;
+use super::header::{Format, HEADER_BYTES, is_append_only};
+use super::input::Input;
+use super::layout::Part::{self, Many, Module, Numbers, Text};
+use super::layout::{of_type, skip};
+
+const STRING: u8 = 0;
+const VALKEY_SLOT_IMPORT: u8 = 243;
+const SLOT_INFO: u8 = 244;
+const FUNCTIONS: u8 = 245;
+const MODULE_DATA: u8 = 247;
+const IDLE_TIME: u8 = 248;
+const FREQUENCY: u8 = 249;
+const PROPERTY: u8 = 250;
+const TABLE_SIZES: u8 = 251;
+const EXPIRY_MILLIS: u8 = 252;
+const EXPIRY_SECONDS: u8 = 253;
+const DATABASE: u8 = 254;
+const END: u8 = 255;
+
+/// No name or value of a property that is looked at is longer.
+const PROPERTY_BYTES_MAX: usize = 16;
+/// Hexadecimal digits that end a transfer to a replica; `redis-cli --rdb -` leaves them in.
+const END_MARK_BYTES: usize = 40;
+
+/// Reads an RDB file. Nothing that it gives is known to be undamaged before [`Record::End`].
+#[derive(Debug)]
+pub struct Reader<R> {
+    input: Input<R>,
+    format: Format,
+    database: u64,
+    string_bytes_max: usize,
+}
+
+/// What a file holds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Record {
+    /// A key.
+    Entry(Entry),
+    /// A library of functions.
+    Functions,
+    /// A sign that the file is that of one node of a cluster. Before Redis 7.4 there is none.
+    OfCluster,
+    /// A sign that the file is the base of an append-only file.
+    OfAppendOnly,
+    /// The last record.
+    End {
+        /// Whether there was a checksum, which then was right.
+        verified: bool,
+    },
+}
+
+/// A key, with where and how long it lives.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Entry {
+    /// Number of its database.
+    pub database: u64,
+    /// When it ends, in milliseconds since 1970.
+    pub expiry: Option<i64>,
+    /// What it is.
+    pub content: Content,
+}
+
+/// As much of a key as is kept.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Content {
+    /// A key and its string.
+    String(Vec<u8>, Vec<u8>),
+    /// A string that is over the limit, or whose key is.
+    TooLong,
+    /// A value of the type with this name.
+    Other(&'static str),
+}
+
+impl<R: BufRead> Reader<R> {
+    /// Reads the header. Strings of more than `string_bytes_max` will be [`Content::TooLong`].
+    ///
+    /// # Errors
+    ///
+    /// If it is not that of an RDB file of a known version.
+    pub fn new(source: R, string_bytes_max: usize) -> Result<Self, RdbError> {
+        let mut input = Input::new(source);
+        let format = Format::of(&input.up_to(HEADER_BYTES)?)?;
+        Ok(Self { input, format, database: 0, string_bytes_max })
+    }
+
+    /// Bytes read so far.
+    pub fn position(&self) -> u64 {
+        self.input.position()
+    }
+
+    /// The next record; not to be asked for after the last one, or after an error.
+    ///
+    /// # Errors
+    ///
+    /// If the file is truncated, damaged or unreadable, or holds an unknown type.
+    pub fn record(&mut self) -> Result<Record, RdbError> {
+        let mut expiry = None;
+        loop {
+            match self.input.byte()? {
+                EXPIRY_MILLIS => expiry = Some(i64::from_le_bytes(self.input.array()?)),
+                EXPIRY_SECONDS => {
+                    expiry = Some(i64::from(i32::from_le_bytes(self.input.array()?)) * 1000);
+                }
+                DATABASE => self.database = self.input.number()?,
+                FREQUENCY => self.input.skip(1)?,
+                IDLE_TIME => self.skip(&[Numbers(1)])?,
+                TABLE_SIZES => self.skip(&[Numbers(2)])?,
+                MODULE_DATA => self.skip(&[Numbers(1), Module])?,
+                VALKEY_SLOT_IMPORT if self.format == Format::Valkey => {
+                    self.skip(&[Text, Many(&[Numbers(2)])])?;
+                }
+                SLOT_INFO => return self.skip(&[Numbers(3)]).map(|()| Record::OfCluster),
+                FUNCTIONS => return self.skip(&[Text]).map(|()| Record::Functions),
+                PROPERTY => {
+                    if let Some(sign) = self.property()? {
+                        return Ok(sign);
+                    }
+                }
+                END => return self.end(),
+                code => {
+                    let content = self.content(code)?;
+                    return Ok(Record::Entry(Entry { database: self.database, expiry, content }));
+                }
+            }
+        }
+    }
+
+    fn content(&mut self, code: u8) -> Result<Content, RdbError> {
+        if code == STRING {
+            let key = self.input.string(self.string_bytes_max.min(KEY_BYTES_MAX))?;
+            let pair = key.zip(self.input.string(self.string_bytes_max)?);
+            return Ok(pair.map_or(Content::TooLong, |(key, value)| Content::String(key, value)));
+        }
+        let at = self.position() - 1;
+        let (name, parts) = of_type(code, self.format).ok_or(RdbError::UnknownType { at, code })?;
+        self.skip(&[Text])?;
+        self.skip(parts).map(|()| Content::Other(name))
+    }
+
+    fn property(&mut self) -> Result<Option<Record>, RdbError> {
+        let name = self.input.string(PROPERTY_BYTES_MAX)?;
+        let value = self.input.string(PROPERTY_BYTES_MAX)?;
+        Ok(match (name.as_deref(), value.as_deref()) {
+            (Some(b"aof-base"), Some(b"1")) => Some(Record::OfAppendOnly),
+            (Some(b"slot-info"), _) => Some(Record::OfCluster),
+            _ => None,
+        })
+    }
+
+    fn end(&mut self) -> Result<Record, RdbError> {
+        let found = self.input.checksum();
+        // A server with `rdbchecksum no` writes zero.
+        let written =
+            if self.format.has_checksum() { u64::from_le_bytes(self.input.array()?) } else { 0 };
+        if written != 0 && written != found {
+            return Err(RdbError::Checksum);
+        }
+        let rest = self.input.up_to(END_MARK_BYTES + 1)?;
+        let is_mark = rest.len() == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
+        if rest.is_empty() || is_mark {
+            Ok(Record::End { verified: written != 0 })
+        } else if is_append_only(&rest) {
+            Err(RdbError::AppendOnly)
+        } else {
+            Err(self.input.damaged("it goes on behind its end"))
+        }
+    }
+
+    fn skip(&mut self, parts: &[Part]) -> Result<(), RdbError> {
+        skip(&mut self.input, parts)
+    }
+}

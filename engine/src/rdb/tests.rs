@@ -1,0 +1,147 @@
+//! Files put together byte by byte. Those of real servers are read in `tests/cases`.
+
+use std::io::BufReader;
+
+use proptest::prelude::*;
+
+use super::crc64;
+use super::error::RdbError;
+use super::reader::{Content, Entry, Reader, Record};
+
+const STRING_BYTES_MAX: usize = 100;
+const END: Record = Record::End { verified: true };
+
+fn file(body: &[u8]) -> Vec<u8> {
+    let mut bytes = [b"REDIS0012", body, b"\xff"].concat();
+    bytes.extend(crc64::extend(0, &bytes).to_le_bytes());
+    bytes
+}
+
+/// Through a buffer so small that most numbers are cut.
+fn read(bytes: &[u8]) -> Result<Vec<Record>, RdbError> {
+    let mut reader = Reader::new(BufReader::with_capacity(3, bytes), STRING_BYTES_MAX)?;
+    let mut records = Vec::new();
+    while !matches!(records.last(), Some(Record::End { .. })) {
+        records.push(reader.record()?);
+    }
+    Ok(records)
+}
+
+fn lasting(content: Content) -> Record {
+    Record::Entry(Entry { database: 0, expiry: None, content })
+}
+
+/// A string, and how it is written with a length of any width.
+fn string() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
+    (prop::collection::vec(any::<u8>(), 0..120), 0..4_usize).prop_map(|(bytes, width)| {
+        let fronts: [&[u8]; 4] = [b"", b"\x40", b"\x80\0\0\0", b"\x81\0\0\0\0\0\0\0"];
+        let written = [fronts[width.max(bytes.len() / 64)], &[bytes.len() as u8], &bytes].concat();
+        (bytes, written)
+    })
+}
+
+fn records_and_file() -> impl Strategy<Value = (Vec<Record>, Vec<u8>)> {
+    prop::collection::vec((0..16_u8, any::<Option<i64>>(), string(), string()), 0..5).prop_map(
+        |keys| {
+            let (mut records, mut body) = (Vec::new(), Vec::new());
+            for (database, expiry, key, value) in keys {
+                let ends = expiry.map(|at| [&[252][..], &at.to_le_bytes()].concat());
+                body.extend([
+                    vec![254, database],
+                    ends.unwrap_or_default(),
+                    vec![0],
+                    key.1,
+                    value.1,
+                ]);
+                let fits = key.0.len().max(value.0.len()) <= STRING_BYTES_MAX;
+                let content = if fits { Content::String(key.0, value.0) } else { Content::TooLong };
+                records.push(Record::Entry(Entry { database: database.into(), expiry, content }));
+            }
+            records.push(END);
+            (records, file(&body.concat()))
+        },
+    )
+}
+
+proptest! {
+    #[test]
+    fn what_was_written_is_read((records, file) in records_and_file()) {
+        prop_assert_eq!(read(&file).unwrap(), records);
+    }
+
+    #[test]
+    fn a_file_cut_anywhere_is_truncated((_, file) in records_and_file(), cut: usize) {
+        let cut = (cut % file.len()).max(1);
+        let read = read(&file[..cut]);
+        prop_assert!(matches!(read, Err(RdbError::Truncated(at)) if at == cut as u64));
+    }
+
+    #[test]
+    fn any_changed_byte_is_noticed((_, mut file) in records_and_file(), at: usize, by in 1_u8..) {
+        let at = at % file.len();
+        file[at] ^= by;
+        prop_assert!(read(&file).is_err());
+    }
+}
+
+#[test]
+fn integers_and_packed_strings_come_as_they_were_set() {
+    for (written, value) in [
+        (&b"\xc0\x80"[..], "-128"),
+        (b"\xc1\x39\x30", "12345"),
+        (b"\xc2\0\0\0\x80", "-2147483648"),
+        (b"\xc3\x04\x06\x00a\x60\x00", "aaaaaa"),
+    ] {
+        let records = read(&file(&[b"\0\x01k", written].concat())).unwrap();
+        assert_eq!(records, [lasting(Content::String("k".into(), value.into())), END]);
+    }
+}
+
+#[test]
+fn an_expiry_belongs_to_the_next_key_alone_whatever_stands_between() {
+    let records = read(&file(b"\xfd\x02\0\0\0\xf8\x05\xf9\xff\x0b\0\0\x0b\0\0")).unwrap();
+    let first = Entry { database: 0, expiry: Some(2000), content: Content::Other("set") };
+    assert_eq!(records, [Record::Entry(first), lasting(Content::Other("set")), END]);
+}
+
+#[test]
+fn types_of_old_servers_and_of_modules_are_passed_over() {
+    for (body, name) in [
+        (&b"\x01\x01k\x02\x01a\xc0\x01"[..], "list"),
+        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", "zset"),
+        (b"\x0f\x01k\0\0\0\0\x01\x01g\0\0\0\x01\x01c12345678\0", "stream"),
+        (b"\xf7\x09\x02\x01\0\x07\x01k\x09\x01\x07\x031234\x0412345678\x05\x01s\0", "module"),
+    ] {
+        assert_eq!(read(&file(body)).unwrap(), [lasting(Content::Other(name)), END]);
+    }
+}
+
+#[test]
+fn a_file_without_a_checksum_says_so() {
+    for bytes in [&b"REDIS0004\xff"[..], b"VALKEY080\xf3\x01j\x01\0\x05\xff\0\0\0\0\0\0\0\0"] {
+        assert_eq!(read(bytes).unwrap(), [Record::End { verified: false }]);
+    }
+}
+
+#[test]
+fn the_mark_behind_a_transfer_is_no_damage() {
+    assert_eq!(read(&[file(b""), b"5f".repeat(20)].concat()).unwrap(), [END]);
+}
+
+#[test]
+fn what_cannot_be_read_is_called_by_its_name() {
+    for (bytes, words) in [
+        (&b""[..], "is empty"),
+        (b"\x1f\x8b\x08", "gzip"),
+        (b"*2\r\n$6\r\nSELECT", "AOF"),
+        (&[file(b""), b"*2\r\n".to_vec()].concat(), "AOF"),
+        (&file(b"").repeat(2), "behind its end"),
+        (b"key,value\n", "not an RDB file"),
+        (b"REDIS0099", "version 99"),
+        (b"VALKEY080\x18", "unknown type 24 at byte 9"),
+        (&file(b"\0\0\x81\xff\xff\xff\xff\xff\xff\xff\xff"), "truncated or damaged"),
+    ] {
+        let said = read(bytes).unwrap_err().to_string();
+        assert!(said.contains(words), "{said}");
+    }
+}

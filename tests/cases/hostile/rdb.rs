@@ -1,0 +1,33 @@
+//! An RDB file, cut at any byte: the same comes out, no string is over the limit, nothing panics.
+
+use std::io::{BufRead, BufReader};
+
+use piccolo_engine::rdb::{Content, Entry, Reader, Record};
+
+const STRING_BYTES_MAX: usize = 1000;
+
+pub(crate) fn hear(bytes: &[u8]) {
+    let Some((&cut, rest)) = bytes.split_first() else { return };
+    // A fuzzer need not guess a header to get behind it.
+    let header: &[u8] = match cut % 4 {
+        0 => b"REDIS0014",
+        1 => b"VALKEY080",
+        _ => b"",
+    };
+    let (file, step) = ([header, rest].concat(), usize::from(cut / 4) + 1);
+    let in_pieces = BufReader::with_capacity(step, &file[..]);
+    assert_eq!(records(&file[..]), records(in_pieces), "cut every {step} bytes");
+}
+
+pub(crate) fn records(file: impl BufRead) -> Result<Vec<Record>, String> {
+    let mut reader = Reader::new(file, STRING_BYTES_MAX).map_err(|error| error.to_string())?;
+    let mut records = Vec::new();
+    while !matches!(records.last(), Some(Record::End { .. })) {
+        let record = reader.record().map_err(|error| error.to_string())?;
+        if let Record::Entry(Entry { content: Content::String(key, value), .. }) = &record {
+            assert!(key.len().max(value.len()) <= STRING_BYTES_MAX);
+        }
+        records.push(record);
+    }
+    Ok(records)
+}
