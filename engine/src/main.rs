@@ -43,6 +43,7 @@ fn main() -> ExitCode {
         Command::Members(flags) => cli::members::run(&flags, &mut out),
         Command::Ring(flags) => cli::ring::run(&flags, &mut out),
         Command::Locate(flags) => cli::locate::run(flags, &mut out),
+        Command::Import(flags) => cli::import::run(&flags, &mut out).map_err(CliError::Import),
         Command::Leave(flags) => cli::leave::run(&flags, &mut out),
         Command::Remove(flags) => cli::remove::run(&flags, &mut out),
     })

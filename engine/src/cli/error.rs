@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use piccolo_schema::ids::Slot;
 
+use super::import::ImportError;
 use crate::plural::{counted, names_and};
 
 /// Why a command did not do what it was asked to. Each is one line for the person who asked.
@@ -163,6 +164,9 @@ pub enum CliError {
         /// What it said last.
         reason: String,
     },
+    /// An import did not bring all keys.
+    #[error(transparent)]
+    Import(ImportError),
     /// A process or signal handler could not be had.
     #[error("cannot {what}: {error}")]
     System {
@@ -188,6 +192,7 @@ impl CliError {
             | Self::CannotListen { .. }
             | Self::PortsEnd { .. }
             | Self::NobodyToAsk => 2,
+            Self::Import(error) => error.exit_code(),
             _ => 1,
         }
     }

@@ -6,12 +6,14 @@
 //! * [`leave`], [`remove`], [`recover`]: make it hand over and go; give up one that is dead, or all
 //!   of them after a lost majority.
 //! * [`http`]: the few lines of HTTP that this takes.
+//! * [`import`]: copy the keys of Redis, from a file or a server.
 //! * [`error`]: what can go wrong, in one line each.
 
 mod deadline;
 pub mod dev;
 pub mod error;
 pub mod http;
+pub mod import;
 pub mod leave;
 pub mod locate;
 pub mod members;
@@ -79,6 +81,11 @@ pub enum Command {
     /// where none has one. If members come back by themselves, or can be started again under their
     /// names, this is not needed.
     Recover(recover::RecoverFlags),
+    /// Copy the keys of Redis or Valkey, from an RDB file or a running server
+    ///
+    /// Strings are copied with their times to live, and replace keys of the same names. Keys of
+    /// other types and databases are counted and left out. The source is only read.
+    Import(import::ImportFlags),
 }
 
 /// Whom to ask, and how to show the answer.

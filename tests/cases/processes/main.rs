@@ -19,6 +19,7 @@ mod guide;
 mod harness;
 mod histories;
 mod idle;
+mod import;
 mod keys;
 mod loadgen;
 mod long_values;

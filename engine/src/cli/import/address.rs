@@ -1,0 +1,120 @@
+//! Where a server is, and how to be let in.
+
+use std::ffi::OsStr;
+use std::fmt;
+
+use piccolo_program::value::is_host_and_port;
+
+use super::error::ImportError;
+
+const SOURCE_PORT: u16 = 6379;
+const TARGET_PORT: u16 = 7379;
+const MALFORMED: &str = "is no address: write redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]";
+
+/// Shown without its password, and so not `Debug`.
+#[derive(Clone)]
+pub(super) struct Address {
+    role: &'static str,
+    pub(super) host_and_port: String,
+    /// The arguments of `AUTH`: none, a password, or a user and a password.
+    pub(super) credentials: Vec<Vec<u8>>,
+    pub(super) database: Option<u64>,
+}
+
+impl Address {
+    /// `None` if `text` names a file.
+    pub(super) fn of_source(
+        text: &OsStr,
+        database: Option<u64>,
+    ) -> Result<Option<Self>, ImportError> {
+        let Some(url) = text.to_str().filter(|text| text.contains("://")) else { return Ok(None) };
+        let address = Self::parse("the source", url, SOURCE_PORT)?;
+        if address.database.zip(database).is_some_and(|(one, other)| one != other) {
+            return Err(ImportError::Usage("the source and --database name different databases"));
+        }
+        Ok(Some(Self { database: address.database.or(database), ..address }))
+    }
+
+    pub(super) fn of_target(text: &str) -> Result<Self, ImportError> {
+        let address = Self::parse("the target", text, TARGET_PORT)?;
+        match address.database {
+            Some(1..) => Err(address.unfit("has database 0 alone")),
+            _ => Ok(address),
+        }
+    }
+
+    pub(super) fn unfit(&self, why: &'static str) -> ImportError {
+        ImportError::Unfit(self.to_string(), why)
+    }
+
+    fn parse(role: &'static str, text: &str, port: u16) -> Result<Self, ImportError> {
+        let unfit = |why| ImportError::Unfit(role.to_owned(), why);
+        let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
+        match scheme.to_ascii_lowercase().as_str() {
+            "redis" | "valkey" => {}
+            "rediss" | "valkeys" => return Err(unfit("asks for TLS: use a tunnel and redis://")),
+            _ => return Err(unfit(MALFORMED)),
+        }
+        // From behind, so that a password may hold any of the signs that part a URL.
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let places = [host.to_owned(), format!("{host}:{port}")];
+        let place = places.into_iter().find(|place| is_host_and_port(place));
+        let database = (!database.is_empty()).then(|| database.parse()).transpose();
+        let (Some(host_and_port), Ok(database)) = (place, database) else {
+            return Err(unfit(MALFORMED));
+        };
+        let credentials = login.splitn(2, ':').skip_while(|word| word.is_empty()).map(decoded);
+        Ok(Self { role, host_and_port, credentials: credentials.collect(), database })
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", self.role, self.host_and_port)
+    }
+}
+
+/// Passwords are pasted as they are, too: a percent sign without two digits stands for itself.
+fn decoded(text: &str) -> Vec<u8> {
+    let mut pieces = text.split('%');
+    let mut bytes = Vec::from(pieces.next().unwrap_or_default());
+    for piece in pieces {
+        let digit = |at| piece.chars().nth(at)?.to_digit(16);
+        let (byte, rest) = match digit(0).zip(digit(1)) {
+            Some((high, low)) => ((high << 4 | low) as u8, &piece[2..]),
+            None => (b'%', piece),
+        };
+        bytes.push(byte);
+        bytes.extend(rest.bytes());
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_taken_apart() {
+        for (url, place, credentials, database) in [
+            ("redis://old", "old:6379", "", None),
+            ("redis://[::1]/", "[::1]:6379", "", None),
+            ("valkey://word@old:1/3", "old:1", "word", Some(3)),
+            ("redis://:a@b/c:d@old", "old:6379", "a@b/c:d", None),
+            ("redis://anna:%40%z%@old", "old:6379", "anna @%z%", None),
+        ] {
+            let address = Address::of_source(url.as_ref(), None).unwrap().unwrap();
+            assert_eq!((address.host_and_port.as_str(), address.database), (place, database));
+            assert_eq!(address.credentials.join(&b' '), credentials.as_bytes());
+        }
+    }
+
+    #[test]
+    fn a_wrong_address_is_not_repeated() {
+        for url in ["redis://:secret", "rediss://:secret@a", ":secret@a:0", "a?password=secret"] {
+            let error = Address::of_target(url).err().unwrap();
+            assert!(error.exit_code() == 2 && !error.to_string().contains("secret"), "{error}");
+        }
+    }
+}

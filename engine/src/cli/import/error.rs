@@ -1,0 +1,65 @@
+//! Why an import did not bring all keys.
+
+use std::io;
+
+use piccolo_program::exit::USAGE;
+
+use crate::plural::counted;
+use crate::rdb::RdbError;
+
+/// One line for the person who asked. A text in first place names the file or the server, and
+/// none holds a password.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// The command line contradicts itself.
+    #[error("{0} (see `piccolo import --help`)")]
+    Usage(&'static str),
+    /// An address is wrong, or names what cannot be used.
+    #[error("{0} {1}")]
+    Unfit(String, &'static str),
+    /// The file is not there, or not ours to read.
+    #[error("cannot open {0}: {1} (give an RDB file, or redis://HOST:PORT)")]
+    CannotOpen(String, io::Error),
+    /// The file is no whole RDB file.
+    #[error("{0} {1}")]
+    File(String, RdbError),
+    /// No server is there.
+    #[error("cannot reach {0}: {1} (is it running?)")]
+    Unreachable(String, io::Error),
+    /// Something else is there.
+    #[error("{0} does not answer as Redis does: is it the client port, and without TLS?")]
+    NotRedis(String),
+    /// A server says no, in these words.
+    #[error("{0} refused: {1}")]
+    Refused(String, String),
+    /// A server had this trouble for so many seconds.
+    #[error("gave up on {0} after {2} s (--wait): {1}")]
+    GaveUp(String, String, u64),
+    /// Something happened to a server by which keys may be missing.
+    #[error("{0} {1} meanwhile, so that keys may be missing")]
+    Changed(String, &'static str),
+    /// Another error, after so many keys.
+    #[error("{}; {}", .0, how_far(*.1))]
+    Stopped(Box<ImportError>, usize),
+    /// So many keys of the source are not in the target.
+    #[error("{} left out (--partial accepts that)", counted(*.0, "key is", "keys are"))]
+    LeftOut(usize),
+}
+
+impl ImportError {
+    /// 2 if the command line has to be changed, else 1.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Usage(_) | Self::Unfit(..) | Self::CannotOpen(..) => USAGE,
+            Self::Stopped(cause, _) => cause.exit_code(),
+            _ => 1,
+        }
+    }
+}
+
+fn how_far(keys: usize) -> String {
+    match keys {
+        0 => "no key was imported".to_owned(),
+        _ => counted(keys, "key was", "keys were") + " imported, and importing again is safe",
+    }
+}

@@ -1,0 +1,113 @@
+//! The cluster that takes the keys, through the client door of one node.
+
+use std::time::Duration;
+
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+
+use super::address::Address;
+use super::connection::Connection;
+use super::error::ImportError;
+use super::info::Info;
+use super::progress::unix_millis;
+use super::summary::{Reason, Summary};
+use super::wire::command;
+use crate::resp::{number, value};
+
+/// A batch is sent whole before a reply is read: half of what a node lets a client have open.
+const BATCH_KEYS_MAX: usize = 2048;
+/// A batch ends with the key that brings it to this size.
+pub(super) const BATCH_BYTES_AIM: usize = 1 << 20;
+
+pub(super) struct Target {
+    pub(super) summary: Summary,
+    /// Asked beforehand, since a longer string would only have the connection closed.
+    pub(super) string_bytes_max: usize,
+    connection: Connection,
+    at_start: Info,
+    batch: Vec<Vec<u8>>,
+    batch_bytes: usize,
+}
+
+impl Target {
+    pub(super) fn open(address: Address, patience: Duration) -> Result<Self, ImportError> {
+        let mut connection = Connection::new(address, patience);
+        let at_start = Info::ask(&mut connection)?;
+        if at_start.is_cluster() {
+            let why = "is a cluster port: give --to the client port, which takes all keys";
+            return Err(connection.address.unfit(why));
+        }
+        let limit = setting(&connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
+        let string_bytes_max = limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX);
+        let (summary, batch) = Default::default();
+        Ok(Self { summary, string_bytes_max, connection, at_start, batch, batch_bytes: 0 })
+    }
+
+    /// Has `copy` put keys, and sees them all written. An error says how far it came.
+    pub(super) fn fill(
+        mut self,
+        copy: impl FnOnce(&mut Self) -> Result<(), ImportError>,
+    ) -> Result<Summary, ImportError> {
+        let start = unix_millis();
+        let outcome = copy(&mut self).and_then(|()| self.flush()).and_then(|()| self.verify());
+        outcome.map_err(|cause| ImportError::Stopped(Box::new(cause), self.summary.imported))?;
+        self.summary.seconds = ((unix_millis() - start).max(1) as u64).div_ceil(1000) as u32;
+        Ok(self.summary)
+    }
+
+    pub(super) fn is(&self, server: &Info) -> bool {
+        server.run_id().is_some() && server.run_id() == self.at_start.run_id()
+    }
+
+    /// `expiry` is in milliseconds since 1970, so that no wait makes a life longer.
+    pub(super) fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError> {
+        self.batch.push(match expiry {
+            Some(at) => command(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
+            None => command(&[b"SET", key, value]),
+        });
+        self.batch_bytes += key.len() + value.len();
+        self.summary.expiring += usize::from(expiry.is_some());
+        let is_full = self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES_AIM;
+        if is_full { self.flush() } else { Ok(()) }
+    }
+
+    pub(super) fn leave_out(&mut self, reason: Reason) {
+        self.summary.leave_out(reason, 1);
+    }
+
+    fn flush(&mut self) -> Result<(), ImportError> {
+        let mut refusal = None;
+        self.connection.pipeline(&self.batch, |_, reply| match reply {
+            b"+OK\r\n" => self.summary.imported += 1,
+            _ => refusal = Some(reply.to_vec()),
+        })?;
+        self.batch.clear();
+        self.summary.bytes += std::mem::take(&mut self.batch_bytes) as u64;
+        refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected(&reply)))
+    }
+
+    /// What was acknowledged may be gone again.
+    fn verify(&mut self) -> Result<(), ImportError> {
+        let now = Info::ask(&mut self.connection)?;
+        if now.run_id() != self.at_start.run_id() {
+            let held = value::integer(&self.connection.call(&[b"DBSIZE"])?);
+            if held < Some(self.summary.imported as i64) {
+                let target = self.connection.address.to_string();
+                return Err(ImportError::Changed(target, "was restarted"));
+            }
+            self.summary.notes.insert("the target was restarted meanwhile");
+        } else if now.evicted_keys() != self.at_start.evicted_keys() {
+            self.summary.notes.insert("the target is full, and has evicted keys to make room");
+        }
+        Ok(())
+    }
+}
+
+/// The number in a reply to `CONFIG GET`.
+fn setting(reply: &[u8]) -> Option<usize> {
+    number::parse_i64(value::bulk(value::array_items(reply)?.nth(1)?)?)?.try_into().ok()
+}

@@ -1,0 +1,287 @@
+//! `piccolo import` from the real redis-server and from its files.
+//!
+//! `PICCOLO_IMPORT_KEYS=1000000` makes the first case the large one.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs};
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, SeedableRng};
+
+use crate::harness::process::{folder, piccolo, run, show};
+use crate::harness::{Client, Node, Process, Reply, ports, until};
+
+const LIMIT: Duration = Duration::from_mins(1);
+/// The year 2100, in milliseconds.
+const FAR: usize = 4_102_444_800_000;
+
+#[test]
+fn every_string_arrives_with_its_time_to_live_and_the_rest_is_counted() {
+    let count = env::var("PICCOLO_IMPORT_KEYS").map_or(5000, |keys| keys.parse().unwrap());
+    let (mut redis, node) = (Redis::start("--maxmemory-policy allkeys-lfu"), node(&[]));
+    let keys = redis.set_strings(count);
+    redis.set_other_types();
+    redis.tell("SELECT 3; SET elsewhere 1; SELECT 0");
+    for source in [redis.save(), redis.url()] {
+        let said = says(&mut import(&source, &node), 1, "10 keys are left out");
+        show(&said);
+        let types = ["hash", "list", "set", "zset"].map(|name| format!("2 keys of type {name}:"));
+        let more = ["1 key of type stream", "1 key of database 3", &format!("imported {count} ")];
+        for words in types.iter().map(String::as_str).chain(more) {
+            assert!(said.contains(words), "{words}: {said}");
+        }
+        assert_eq!(size(&node), count);
+        redis.compare(&node, &keys);
+        assert_eq!(node.connect().call(&["FLUSHALL"]), Reply::ok());
+    }
+}
+
+#[test]
+fn neither_ended_keys_nor_databases_beside_the_chosen_one_are_missed() {
+    let (mut redis, node) = (Redis::start(""), node(&[]));
+    redis.tell(
+        "DEBUG SET-ACTIVE-EXPIRE 0; SET a 1; SELECT 2; SET b 2; SET c 3 PX 1; DEBUG SLEEP 0.01",
+    );
+    says(import(&redis.save(), &node).args(["--database", "2"]), 0, "1 key that had ended");
+    says(&mut import(&(redis.url() + "/2"), &node), 0, "imported 1 key ");
+    assert_eq!(node.connect().call(&["KEYS", "*"]), Reply::Array(vec![Reply::bulk(b"b")]));
+}
+
+#[test]
+fn what_is_too_long_for_the_target_is_counted() {
+    let (mut redis, node) = (Redis::start(""), node(&["--value-bytes-max", "1m"]));
+    redis.tell("SETRANGE fits 1048575 x; SETRANGE long 1048576 x");
+    redis.tell(&format!("SET {} v", "k".repeat(65_537)));
+    for source in [redis.save(), redis.url()] {
+        says(import(&source, &node).arg("--partial"), 0, "2 keys too long");
+        redis.compare(&node, &["fits".into()]);
+    }
+}
+
+#[test]
+fn a_bad_file_gets_one_line_and_changes_nothing() {
+    let (mut redis, node) = (Redis::start(""), node(&[]));
+    redis.tell("DEBUG POPULATE 3000");
+    let path = redis.save();
+    let whole = fs::read(&path).unwrap();
+    let mut changed = whole.clone();
+    changed[whole.len() - 10] ^= 1;
+    for (bytes, cause) in [
+        (&whole[..whole.len() - 20], "truncated"),
+        (&changed, "checksum"),
+        (b"", "empty"),
+        (b"\x1f\x8b\x08\0", "gzip"),
+        (&[&whole[..], b"*1\r\n$8\r\nFLUSHALL\r\n"].concat(), "AOF"),
+    ] {
+        fs::write(&path, bytes).unwrap();
+        let said = says(&mut import(&path, &node), 1, cause);
+        assert_eq!(said.lines().filter(|line| !line.starts_with("checking")).count(), 1, "{said}");
+    }
+    says(&mut import(redis.folder.to_str().unwrap(), &node), 2, "is a directory");
+    says(&mut import("none.rdb", &node), 2, "cannot open none.rdb");
+    assert_eq!(size(&node), 0);
+}
+
+#[test]
+fn passwords_are_used_and_never_shown() {
+    let (mut redis, node) = (Redis::start(""), node(&["--requirepass", "secret"]));
+    redis.tell("SET k v; ACL SETUSER anna on >secret@ ~* +@read +info +select");
+    let from = format!("redis://anna:secret%40@{}", redis.address);
+    let to = format!("redis://:secret@{}", node.client);
+    for (arguments, code, words) in [
+        (format!("{from} --to {to}"), 0, "imported 1 key"),
+        (format!("{from} --to {}", node.client), 2, "wants a password"),
+        (format!("{} --to {to}", from.replace("%40", "")), 2, "does not accept"),
+        (format!("{} --to {to}", from.replace("//", "/")), 2, "cannot open"),
+        (format!("{from} {to} --to {to}"), 2, "one source"),
+        (format!("{to} --to {to}"), 2, "the same server"),
+        (format!("{from} --to :secret@{}", node.cluster_client), 2, "cluster port"),
+    ] {
+        let said =
+            says(Command::new(piccolo()).arg("import").args(arguments.split(' ')), code, words);
+        assert!(!said.contains("secret"), "{said}");
+    }
+}
+
+#[test]
+fn a_server_without_pexpiretime_gives_its_times_to_live_too() {
+    let (mut redis, node) = (Redis::start("--rename-command PEXPIRETIME hidden"), node(&[]));
+    redis.tell("SET k v EX 1000");
+    says(&mut import(&redis.url(), &node), 0, "1 with a time to live");
+    assert!(matches!(node.connect().call(&["TTL", "k"]), Reply::Integer(900..=1000)));
+}
+
+#[test]
+fn a_full_target_is_reported_with_how_far_it_came() {
+    let (redis, node) = too_much();
+    let said = says(import(&redis.url(), &node).args(["--wait", "0"]), 1, "it is full");
+    assert!(said.contains(&format!("; {} keys were imported", size(&node))), "{said}");
+}
+
+#[test]
+fn a_full_target_and_a_lost_connection_are_waited_out() {
+    let (mut redis, node) = too_much();
+    let mut import = waiting_import(&redis, &node);
+    redis.tell("CLIENT KILL TYPE normal");
+    assert_eq!(node.connect().call(&["CONFIG", "SET", "maxmemory", "1gb"]), Reply::ok());
+    assert!(import.wait(LIMIT).success() && import.printed().contains("imported 240 keys"));
+    assert_eq!(size(&node), 240);
+}
+
+#[test]
+fn a_target_that_comes_back_empty_is_no_success() {
+    let (redis, mut node) = too_much();
+    let mut import = waiting_import(&redis, &node);
+    node.kill();
+    node.start();
+    assert!(!import.wait(LIMIT).success() && import.printed().contains("was restarted"));
+}
+
+#[test]
+fn one_node_of_a_redis_cluster_leads_to_all_its_keys() {
+    let buses = [ports::free(), ports::free()];
+    let [mut one, mut two] =
+        buses.map(|bus| Redis::start(&format!("--cluster-enabled yes --cluster-port {bus}")));
+    one.tell("CLUSTER ADDSLOTSRANGE 0 8000");
+    two.tell("CLUSTER ADDSLOTSRANGE 8001 16383");
+    one.tell(&format!("CLUSTER MEET 127.0.0.1 {} {}", two.address.port(), buses[1]));
+    let node = node(&[]);
+    for (redis, key) in [(&mut one, "b"), (&mut two, "a")] {
+        until(LIMIT, "the cluster takes keys", || {
+            redis.client.call(&["SET", key, "v"]).error().map_or(Ok(()), |text| Err(text.into()))
+        });
+    }
+    says(&mut import(&one.url(), &node), 0, "its 2 masters");
+    assert_eq!(size(&node), 2);
+}
+
+/// A redis-server with flags and a folder of its own.
+struct Redis {
+    address: SocketAddr,
+    client: Client,
+    folder: PathBuf,
+    _process: Process,
+}
+
+impl Redis {
+    fn start(flags: &str) -> Self {
+        let (address, folder) =
+            (SocketAddr::from(([127, 0, 0, 1], ports::free())), folder("import"));
+        let mut command = Command::new("redis-server");
+        command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
+        command.args(["--enable-debug-command", "yes"]).args(flags.split_whitespace());
+        command.current_dir(&folder);
+        let process = Process::start("redis-server", command, &folder);
+        let client = until(LIMIT, "redis-server answers", || {
+            Client::try_connect(address).map_err(|error| error.to_string())
+        });
+        Self { address, client, folder, _process: process }
+    }
+
+    fn url(&self) -> String {
+        format!("redis://{}", self.address)
+    }
+
+    fn save(&mut self) -> String {
+        self.tell("SAVE");
+        self.folder.join("dump.rdb").display().to_string()
+    }
+
+    #[track_caller]
+    fn tell(&mut self, commands: &str) {
+        for command in commands.split("; ") {
+            assert_eq!(self.client.call(&command.split(' ').collect::<Vec<_>>()).error(), None);
+        }
+    }
+
+    /// Binary keys, the empty one and integers, every third with a time to live.
+    fn set_strings(&mut self, count: usize) -> Vec<Vec<u8>> {
+        let key = |at: usize| match at {
+            0 => Vec::new(),
+            _ if at.is_multiple_of(7) => at.to_string().into_bytes(),
+            _ => [&b"\xff\r\n"[..], &at.to_le_bytes()].concat(),
+        };
+        let sets = (0..count).map(|at| ["SET".into(), key(at), value(at)]);
+        let ends = |at| ["PEXPIREAT".into(), key(at), (FAR + at).to_string().into()];
+        let commands: Vec<_> = sets.chain((0..count).step_by(3).map(ends)).collect();
+        assert!(self.client.call_all(&commands).iter().all(|reply| reply.error().is_none()));
+        (0..count).map(key).collect()
+    }
+
+    /// Each collection in its small and its large encoding, a stream, and a function.
+    fn set_other_types(&mut self) {
+        for (name, item) in [("small", "1".to_owned()), ("large", "x".repeat(10_000))] {
+            self.tell(&format!("RPUSH l{name} {item} 2; SADD s{name} {item} 2"));
+            self.tell(&format!("ZADD z{name} 1.5 {item} inf 2; HSET h{name} a {item} b 2"));
+        }
+        self.tell("EXPIRE hsmall 100000; XADD x 1 a b; XADD x 2 a c; XGROUP CREATE x g 0");
+        self.tell("XREADGROUP GROUP g c STREAMS x >; XDEL x 1");
+        let library = "#!lua name=l\nredis.register_function('f', function() return 1 end)";
+        assert_eq!(self.client.call(&["FUNCTION", "LOAD", library]).error(), None);
+    }
+
+    fn compare(&mut self, node: &Node, keys: &[Vec<u8>]) {
+        for name in ["GET", "PEXPIRETIME"] {
+            let commands: Vec<_> = keys.iter().map(|key| [name.as_bytes(), key]).collect();
+            let (theirs, ours) =
+                (self.client.call_all(&commands), node.connect().call_all(&commands));
+            let differs = theirs.iter().zip(&ours).position(|(theirs, ours)| theirs != ours);
+            assert_eq!(differs.map(|at| &keys[at]), None, "{name}");
+        }
+    }
+}
+
+/// Integers of each width, noise, and text that packs; of the last two a long one each.
+fn value(at: usize) -> Vec<u8> {
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(at as u64);
+    let mut bytes = vec![0; if at < 4 { 1_100_000 } else { at % 199 }];
+    random.fill_bytes(&mut bytes);
+    match at % 4 {
+        0 => bytes,
+        1 => bytes.iter().map(|byte| b'a' + u8::from(*byte < 16)).collect(),
+        _ => (random.next_u64() as i64 >> (at % 64)).to_string().into_bytes(),
+    }
+}
+
+fn node(flags: &[&str]) -> Node {
+    let mut node = Node::new("target", &folder("import")).flags(["--create"]).flags(flags.to_vec());
+    node.start();
+    node.wait_ready();
+    node
+}
+
+/// A source of 12 MB, and a target for 8.
+fn too_much() -> (Redis, Node) {
+    let mut redis = Redis::start("");
+    redis.tell("DEBUG POPULATE 240 key 50000");
+    (redis, node(&["--max-memory", "8m"]))
+}
+
+fn waiting_import(redis: &Redis, node: &Node) -> Process {
+    let process = Process::start("import", import(&redis.url(), node), &redis.folder);
+    until(LIMIT, "the import waits", || {
+        if process.printed().contains("waiting") { Ok(()) } else { Err(process.printed()) }
+    });
+    process
+}
+
+fn import(source: &str, node: &Node) -> Command {
+    let mut command = Command::new(piccolo());
+    command.args(["import", source, "--to", &node.client.to_string()]);
+    command
+}
+
+#[track_caller]
+fn says(command: &mut Command, code: i32, words: &str) -> String {
+    let (status, said) = run(command);
+    assert!(status.code() == Some(code) && said.contains(words), "{words}: {status}: {said}");
+    said
+}
+
+fn size(node: &Node) -> usize {
+    let Reply::Integer(keys) = node.connect().call(&["DBSIZE"]) else { panic!("no number") };
+    keys as usize
+}
