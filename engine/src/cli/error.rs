@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use piccolo_schema::ids::Slot;
 
+use super::import::ImportError;
 use crate::disk::DiskError;
 use crate::plural::{counted, names_and};
 
@@ -173,6 +174,9 @@ pub enum CliError {
         /// What it said last.
         reason: String,
     },
+    /// An import did not bring all keys.
+    #[error(transparent)]
+    Import(ImportError),
     /// A process or signal handler could not be had.
     #[error("cannot {what}: {error}")]
     System {
@@ -199,6 +203,7 @@ impl CliError {
             | Self::PortsEnd { .. }
             | Self::NobodyToAsk => 2,
             Self::Disk { error, .. } if !error.may_pass() => 2,
+            Self::Import(error) => error.exit_code(),
             _ => 1,
         }
     }
