@@ -301,7 +301,7 @@ impl Node {
     fn take_event(&mut self, now: Moment, event: Event) {
         match event {
             Event::Entered { cluster, created } => {
-                let how = if created { "created" } else { "entered" };
+                let how = if created && !self.config.has_disk { "created" } else { "entered" };
                 self.entered = Some(now);
                 self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
                 self.actions

@@ -108,7 +108,8 @@ impl CountedTable {
 
     /// As [`Self::change`], for a slot that is led here, and what mostly only reads: `run` returns
     /// whether it has changed anything. Every plain command comes by here.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a call costs every command 40 instructions")]
+    #[inline(always)]
     pub(crate) fn run_led(
         &mut self,
         tally: &mut Tally,

@@ -54,7 +54,9 @@ impl Reactor {
             return;
         }
         let seconds = self.drain.as_secs();
-        if returns {
+        if self.wiring.log.is_some() {
+            log::info!("stopping: its keys stay on disk");
+        } else if returns {
             log::info!("stopping to be started anew: others lead its slots within {seconds} s");
         } else {
             log::info!("leaving for good: slots move away for at most {seconds} s");

@@ -16,6 +16,7 @@ use crate::store::{prefetch, record};
 impl Slots {
     /// Asks the processor for what is under these hashes in the slots at these places, one step
     /// behind the other, so that what their commands wait for comes at the same time.
+    #[inline]
     pub(crate) fn prefetch(&self, keys: impl Iterator<Item = (usize, u64)> + Clone) {
         for (place, hash) in keys.clone() {
             self.seats[place].prefetch(hash);
