@@ -27,7 +27,11 @@ const LINK_BYTES_PATIENT: usize = 64 << 20;
 /// and reads nothing.
 const LINK_PATIENCE: Duration = Duration::from_secs(3);
 
-/// What is said of such a peer.
+/// Bytes that wait on a link from which on shorter replies are offered, too, and how short: the
+/// peer fetches only what its clients take.
+const JAMMED_BYTES: usize = 16 << 20;
+const JAMMED_OFFER_BYTES_MIN: usize = 1 << 10;
+/// What is said of a peer that is stuck.
 pub(crate) const STUCK: &str =
     "it does not take what was written for it: look at its load and the network";
 
@@ -148,8 +152,10 @@ impl Link {
 impl Inlink {
     /// Says a reply, or offers it if it is long. `unsent`: bytes that the peer has not taken.
     pub(super) fn reply(&mut self, unsent: usize, id: u64, reply: &[u8]) {
-        let long = reply.len() >= OFFERED_BYTES_MIN;
-        let waiting = if long { self.offers.copied_bytes() } else { unsent + self.batch.bytes() };
+        let queued = unsent + self.batch.bytes();
+        let long = reply.len() >= OFFERED_BYTES_MIN
+            || queued > JAMMED_BYTES && reply.len() >= JAMMED_OFFER_BYTES_MIN;
+        let waiting = if long { self.offers.copied_bytes() } else { queued };
         let dropped =
             (waiting + reply.len() > LINK_BYTES_MAX).then(|| ClusterError::Dropped.reply());
         if let Some(error) = dropped.filter(|error| reply.len() > error.len()) {

@@ -172,7 +172,15 @@ mod tests {
         while link.offers.send_part(&mut link.batch) {}
         assert_eq!((link.offers.offered.len(), link.offers.bytes), (0, 0));
         let before = link.batch.bytes();
-        link.reply(LINK_BYTES_MAX, 18, &long[..100_000]);
+        link.reply(LINK_BYTES_MAX, 18, &long[..1000]);
         assert!(link.batch.bytes() < before + 1000, "nor is one that does not fit");
+    }
+
+    /// The clients of a peer ask for more than they will ever read.
+    #[test]
+    fn on_a_link_that_is_jammed_shorter_replies_are_offered_too() {
+        let (mut link, reply) = (Inlink::default(), vec![b'x'; 100_000]);
+        (0..1000).for_each(|id| link.reply(0, id, &reply));
+        assert!(link.batch.bytes() < 17 << 20 && link.offers.offered.len() > 800);
     }
 }
