@@ -32,6 +32,9 @@ const PIECE_BYTES_AIM: usize = 64 << 10;
 /// saves nothing more, and clients wait longer.
 const STEPS: Duration = Duration::from_millis(2);
 
+/// Time for which snapshots wait for a node that is full.
+const ROOM_PATIENCE: Duration = Duration::from_millis(500);
+
 /// The slots of a shard that move, and those that wait to.
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
@@ -39,6 +42,8 @@ pub(crate) struct Moves {
     pub(crate) queue: MoveQueue,
     /// Bytes of entries that may still go into snapshots in this turn.
     bytes_left: usize,
+    /// When snapshots go on, for one turn, though the node that gets them is full.
+    room_due: Moment,
 }
 
 impl Moves {
@@ -214,9 +219,7 @@ impl Moves {
         cursor: u64,
         urgent: bool,
     ) {
-        let Context { members, memory, .. } = &around.context;
-        if members.is_full(node) && memory.policy.evicts() && !memory.policy.is_volatile() {
-            // Room is being made there, and more slowly than slots would come.
+        if self.waits_for_room(&around.context, node) {
             return;
         }
         let (now, mut from) = (around.context.now.moment, Some(cursor));
@@ -235,6 +238,19 @@ impl Moves {
                 self.queue.pace.spend(around.context.counters.snapshot_bytes - before, now);
             }
         }
+    }
+
+    /// Whether a node is full and has room made, which takes longer than slots would to come. Room
+    /// is made by news of how full it is: so a little goes on all the same.
+    fn waits_for_room(&mut self, context: &Context, node: NodeId) -> bool {
+        let (policy, now) = (context.memory.policy, context.now.moment);
+        if !context.members.is_full(node) || !policy.evicts() || policy.is_volatile() {
+            return false;
+        }
+        if self.room_due <= now {
+            self.room_due = now + ROOM_PATIENCE;
+        }
+        self.room_due < now + ROOM_PATIENCE
     }
 
     /// Whether a snapshot for the same node was begun a moment ago: it was refused or lost, and the
