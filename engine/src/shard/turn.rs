@@ -197,8 +197,7 @@ impl Shard {
             // Another connection's command has ended it.
             return self.clients.restart_parser(&self.around.context, key, 0);
         }
-        let lent =
-            items.iter().any(Item::is_long).then(|| self.clients.lend(&mut self.around, key));
+        let lent = Item::any_long(items).then(|| self.clients.lend(&mut self.around, key));
         // Whether there can be room for what is long is for the whole shard to say.
         let is_plain = lent.is_none() || !self.around.context.memory.policy.evicts();
         let mut done = 0;

@@ -98,6 +98,16 @@ impl Part {
         }
     }
 
+    /// Asks the processor for the entries in those of these buckets that there are.
+    pub(super) fn prefetch_entries(&self, buckets: std::ops::Range<usize>) {
+        self.buckets
+            .iter()
+            .take(buckets.end)
+            .skip(buckets.start)
+            .flatten()
+            .for_each(Handle::prefetch);
+    }
+
     /// The entry under `key`.
     #[inline]
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<Entry<'_>> {

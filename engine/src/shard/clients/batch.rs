@@ -146,10 +146,12 @@ impl Item {
         Self { command, spans: (spans.start as u32, spans.end as u32), start, end, keyed: None }
     }
 
-    /// Whether its value may be held where it lies.
+    /// Whether one of a connection's commands has a value that may be held where it lies.
     #[inline]
-    pub(crate) fn is_long(&self) -> bool {
-        (self.end - self.start) as usize >= HELD_BYTES_MIN
+    pub(crate) fn any_long(items: &[Self]) -> bool {
+        let is_long = |bytes: u32| bytes as usize >= HELD_BYTES_MIN;
+        items.last().is_some_and(|last| is_long(last.end))
+            && items.iter().any(|item| is_long(item.end - item.start))
     }
 
     /// Its arguments among the spans of the batch.

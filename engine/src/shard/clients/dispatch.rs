@@ -70,7 +70,7 @@ impl Clients {
         let (Around { context, lender, .. }, mut done) = (around, 0);
         for item in items {
             let (Some(keyed), Ok(command)) = (item.keyed, &item.command) else { break };
-            if outbox.bytes.len() > *turn_end || outbox.is_full() {
+            if outbox.is_beyond(*turn_end) {
                 break;
             }
             let args = Args::new(unread, item.spans_of(spans))

@@ -8,7 +8,6 @@ use piccolo_schema::ids::{Era, Slot, Version};
 
 use super::durability::Durability;
 use crate::disk::journal::SlotState;
-use crate::keyspace::Changes;
 use crate::store::SlotTable;
 
 /// A change of one slot, as soon as its entries have it. It may not be committed yet.
@@ -16,8 +15,6 @@ use crate::store::SlotTable;
 pub struct SlotChange<'a> {
     /// Which slot.
     pub slot: Slot,
-    /// The era of the replica here.
-    pub era: Era,
     /// Where the entries stand with it; zero if they are given up.
     pub version: Version,
     /// What is different.
@@ -29,17 +26,9 @@ pub struct SlotChange<'a> {
 pub enum Delta<'a> {
     /// These records were applied, one behind the other.
     Records(&'a [u8]),
-    /// Anything, and this is what the slot holds: a snapshot was taken over, the copy was given up,
-    /// or there was more than records are kept of.
-    Whole(&'a SlotTable),
-}
-
-impl<'a> Delta<'a> {
-    /// What `changes` have made of `table`.
-    #[inline]
-    pub(super) fn of(changes: &'a Changes, table: &'a SlotTable) -> Self {
-        if changes.too_long { Self::Whole(table) } else { Self::Records(&changes.records) }
-    }
+    /// Anything, and this is what the slot holds in this era: a snapshot was taken over, the copy
+    /// was given up, or there was more than records are kept of.
+    Whole(Era, &'a SlotTable),
 }
 
 /// Who is told every change of a shard's slots, by whichever thread has the shard.
@@ -83,10 +72,10 @@ impl ChangeFeed {
     #[inline]
     pub(super) fn publish(&mut self, change: &SlotChange<'_>) {
         if let Some(disk) = &mut self.disk {
-            let SlotChange { slot, era, version, delta } = *change;
+            let SlotChange { slot, version, delta } = *change;
             let ticket = match delta {
                 Delta::Records(records) => disk.journal.change(slot, version, records),
-                Delta::Whole(table) => {
+                Delta::Whole(era, table) => {
                     disk.journal.replace(&SlotState { slot, era, last: version, table })
                 }
             };

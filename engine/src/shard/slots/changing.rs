@@ -45,6 +45,7 @@ impl Slots {
             keyspace.dirty()
         });
         if dirty && alone {
+            group.advance_alone(version);
             self.conclude_alone(place, version);
         } else if dirty {
             self.publish_recorded(place, version);
@@ -54,12 +55,9 @@ impl Slots {
         awaited(group, around.context.settings.acks, self.feed.disk.as_deref())
     }
 
-    /// A slot without followers has changed: that is committed.
+    /// A slot without followers has changed: only those who listen hear of it.
     #[inline]
     pub(super) fn conclude_alone(&mut self, place: usize, version: Version) {
-        if let Some(group) = &mut self.seats[place].group {
-            group.advance_alone(version);
-        }
         if self.feed.is_heard() {
             self.publish_recorded(place, version);
             self.scratch.changes.clear();
@@ -68,8 +66,9 @@ impl Slots {
 
     fn publish_recorded(&mut self, place: usize, version: Version) {
         let (slot, seat) = (self.slot_at(place), &self.seats[place]);
-        let delta = Delta::of(&self.scratch.changes, &seat.table);
-        self.feed.publish(&SlotChange { slot, era: era_of(seat), version, delta });
+        let changes = &self.scratch.changes;
+        let delta = if changes.too_long { whole(seat) } else { Delta::Records(&changes.records) };
+        self.feed.publish(&SlotChange { slot, version, delta });
     }
 
     /// Hands what was changed to those who follow.
@@ -109,7 +108,7 @@ impl Slots {
             apply(table, context.hasher, records, &mut self.graves)
         })?;
         let delta = Delta::Records(records);
-        self.feed.publish(&SlotChange { slot, era: era_of(seat), version, delta });
+        self.feed.publish(&SlotChange { slot, version, delta });
         Ok(())
     }
 
@@ -123,13 +122,13 @@ impl Slots {
     ) {
         let (slot, seat) = (self.slot_at(place), &mut self.seats[place]);
         self.graves.push(seat.table.replace(&mut context.counters.tally, slot, with));
-        let delta = Delta::Whole(&seat.table);
-        self.feed.publish(&SlotChange { slot, era: era_of(seat), version, delta });
+        let delta = whole(seat);
+        self.feed.publish(&SlotChange { slot, version, delta });
     }
 }
 
-fn era_of(seat: &Seat) -> Era {
-    seat.group.as_ref().map_or(Era(0), |group| group.era())
+fn whole(seat: &Seat) -> Delta<'_> {
+    Delta::Whole(seat.group.as_ref().map_or(Era(0), |group| group.era()), &seat.table)
 }
 
 /// The records of a change that lie behind a snapshot's cursor.

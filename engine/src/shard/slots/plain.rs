@@ -100,6 +100,7 @@ impl Slots {
             dirty
         });
         if dirty {
+            group.advance_alone(version);
             self.conclude_alone(place, version);
         }
         true

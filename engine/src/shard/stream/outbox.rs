@@ -60,6 +60,12 @@ impl Outbox {
         self.unsent_bytes() > OUTPUT_BYTES_MAX
     }
 
+    /// Whether it has more than so many bytes of its own, or is full by values that it holds.
+    #[inline]
+    pub(crate) fn is_beyond(&self, bytes: usize) -> bool {
+        self.bytes.len() > bytes || !self.pieces.is_empty() && self.is_full()
+    }
+
     /// Those that come next and lie together.
     #[inline]
     pub(crate) fn unsent(&self) -> &[u8] {

@@ -10,6 +10,9 @@ pub const WALK_BITS: u32 = 20;
 /// Those bits.
 const WALK_MASK: u64 = !(u64::MAX >> WALK_BITS);
 
+/// Buckets whose entries a walk asks the processor for before it comes to them.
+const AHEAD: usize = 16;
+
 impl SlotTable {
     /// Visits entries in the order of their hash, from the first whose hash is at least `from`,
     /// until `visit` returns false or they end. Entries of equal hash are visited together even
@@ -47,7 +50,10 @@ impl SlotTable {
         loop {
             let part = self.parts.part(at);
             let mut position = part.position(at);
+            let mut fetched = position;
             while let Some(next) = part.gather(position, &mut group) {
+                part.prefetch_entries(fetched..next + AHEAD);
+                fetched = next + AHEAD;
                 position = next;
                 sorted.clear();
                 let entries = group.iter().filter_map(|index| part.entry(*index));

@@ -35,7 +35,7 @@ impl ChangeListener for Mirror {
         let Reflection { table, versions } = slots.entry(change.slot).or_default();
         let records = match change.delta {
             Delta::Records(records) => records.to_vec(),
-            Delta::Whole(whole) => {
+            Delta::Whole(_, whole) => {
                 *table = SlotTable::new();
                 self.records_of(whole).concat()
             }
