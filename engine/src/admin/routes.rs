@@ -195,7 +195,7 @@ const NO_CLUSTER: &str = "this node is in no cluster yet, and holds nothing: to 
 
 const NO_COMPANY: &str = "no other member is there to take the keys: ask again once one is alive \
                           (see `piccolo members`); to end this node and lose what it holds, stop \
-                          the process (SIGTERM)";
+                          the process (SIGTERM); only a --data-dir keeps it";
 
 /// Query that removes a member though this node sees no majority.
 pub(crate) const FORCE: &str = "force=true";

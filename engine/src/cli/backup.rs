@@ -55,6 +55,6 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let (name, target) = (&backup.node.name, target.display());
     let short = if backup.damage.is_some() { "; WHAT LAY BEHIND THE DAMAGE IS NOT" } else { "" };
     writeln!(out, "{copied} of the log of {name} are checked and copied{short}")
-        .and_then(|()| writeln!(out, "to restore it, start a node with --data-dir {target}"))
+        .and_then(|()| writeln!(out, "to restore it, start a node on a copy of {target}"))
         .map_err(CliError::Output)
 }

@@ -130,7 +130,8 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         flagged(Flags::READONLY, "@read"),
         flagged(Flags::WRITE, "@write"),
         Some(speed),
-        flagged(Flags::ADMIN, "@admin"),
+        // Redis has one in this category that lacks the flag.
+        flagged(Flags::ADMIN, "@admin").or((command.name == "lastsave").then_some("@admin")),
         flagged(Flags::DANGEROUS, "@dangerous").or(flagged(Flags::ADMIN, "@dangerous")),
     ]
     .into_iter()
@@ -199,6 +200,7 @@ fn tips_by_name(name: &str) -> &'static [&'static str] {
         | "object|refcount"
         | "pttl"
         | "time"
+        | "lastsave"
         | "ttl" => &["nondeterministic_output"],
         _ => &[],
     }

@@ -13,6 +13,8 @@ pub(crate) enum Failure {
     /// Nobody who leads the slot answered in time, and nothing was changed.
     NotServed,
     Busy,
+    /// The disk takes no writes.
+    Disk,
     OutOfMemory,
     /// Nothing of a transaction was done.
     Discarded,
@@ -29,7 +31,8 @@ impl Failure {
         Some(match text.split(|byte| *byte == b' ').next()? {
             b"UNKNOWN" => Self::Unknown,
             b"CLUSTERDOWN" => Self::NotServed,
-            b"BUSY" | b"MISCONF" => Self::Busy,
+            b"BUSY" => Self::Busy,
+            b"MISCONF" => Self::Disk,
             b"OOM" => Self::OutOfMemory,
             b"EXECABORT" => Self::Discarded,
             _ => WITHOUT_CODE

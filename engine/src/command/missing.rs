@@ -44,10 +44,11 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
     ),
     (
         "server",
-        "acl bgrewriteaof bgsave debug failover lolwut module monitor psync replconf \
-         replicaof restore-asking role save slaveof swapdb sync",
+        "acl debug failover lolwut module monitor psync replconf replicaof restore-asking role \
+         slaveof swapdb sync",
         "See the commands that there are: COMMAND LIST",
     ),
+    ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),
     (
         "set",
         "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember \

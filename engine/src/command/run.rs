@@ -47,7 +47,11 @@ pub(crate) fn run(
 
 /// Whether something `holds` for any command of a request.
 #[cold]
-pub(crate) fn any_command(kind: RequestKind, body: &[u8], holds: fn(&Command) -> bool) -> bool {
+pub(crate) fn any_command(
+    kind: RequestKind,
+    body: &[u8],
+    holds: impl Fn(&Command) -> bool,
+) -> bool {
     let (mut parser, mut at, spans) = (Parser::new(Limits::default()), 0, &mut Vec::new());
     while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
         let args = Args::new(body, spans);
@@ -56,7 +60,7 @@ pub(crate) fn any_command(kind: RequestKind, body: &[u8], holds: fn(&Command) ->
             RequestKind::Command | RequestKind::Unit => super::resolve(&args).ok(),
         };
         spans.clear();
-        if command.is_some_and(holds) {
+        if command.is_some_and(&holds) {
             return true;
         }
         at = end;

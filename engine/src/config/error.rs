@@ -202,6 +202,9 @@ pub enum ConfigError {
     /// `--sync` alone.
     #[error("--sync: nothing is kept on disk without --data-dir: name one, or leave it out")]
     SyncWithoutDataDir,
+    /// A path that only a shell understands.
+    #[error("--data-dir: only a shell knows what ~ is: write the whole path")]
+    Tilde,
 }
 
 /// What to know of a door that the operator may not have named.

@@ -100,6 +100,7 @@ fn disk(settings: &Settings, start: &Start) -> Result<Option<DiskSettings>, Conf
         (None, None) => Ok(None),
         (None, Some(_)) => Err(ConfigError::SyncWithoutDataDir),
         (Some(_), _) if *start != Start::Create => Err(ConfigError::DataDir),
+        (Some(path), _) if path.starts_with("~") => Err(ConfigError::Tilde),
         (Some(path), sync) => {
             Ok(Some(DiskSettings { path: path.clone(), sync: sync.unwrap_or_default() }))
         }

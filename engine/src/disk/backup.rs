@@ -71,6 +71,7 @@ impl Backup {
         }
         // Last of all: no node starts on a copy that was broken off.
         target.sync_names()?;
+        self.node.certain = self.reader.next_block - 1;
         self.node.write(target)?;
         Ok(copied)
     }

@@ -1,6 +1,7 @@
 //! Why a data directory cannot be used.
 
 use std::io;
+use std::path::PathBuf;
 
 /// The format that is written, and the newest that is read.
 pub(super) const FORMAT: u16 = 1;
@@ -15,14 +16,14 @@ pub enum DiskError {
     #[error("{0}")]
     Io(#[from] io::Error),
     /// The process may not use it.
-    #[error(
-        "{error}: it belongs to user {owner}, and this process runs as user {user}; name a \
-         directory that this user may write to"
-    )]
+    #[error("{error}: {} belongs to user {owner}, and this process runs as user {user}; give it \
+         all files (chown -R), or name another directory", .path.display())]
     Forbidden {
         /// What the system said.
         error: io::Error,
-        /// Of the directory, or of the nearest one above it that there is.
+        /// A file of the directory, or itself, or the nearest one above it that there is.
+        path: PathBuf,
+        /// Of that.
         owner: u32,
         /// Of the process.
         user: u32,
@@ -70,7 +71,13 @@ pub enum DiskError {
 impl DiskError {
     /// Whether another try may go better though nobody does anything.
     pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Io(_) | Self::Unsaved(_) | Self::InUse(_))
+        use io::ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem};
+        match self {
+            Self::Io(error) => {
+                !matches!(error.kind(), NotADirectory | PermissionDenied | ReadOnlyFilesystem)
+            }
+            other => matches!(other, Self::Unsaved(_) | Self::InUse(_)),
+        }
     }
 
     /// Whether all that was read before it is right.

@@ -11,6 +11,7 @@ use super::item::LogItem;
 use super::message::{Block, DiskNews, DiskTrouble};
 use super::policy::SyncPolicy;
 use super::segment::BLOCK_HEAD_BYTES;
+use crate::slot_set::SlotSet;
 use crate::store::record::Record;
 use crate::store::{KeyHasher, SlotTable};
 
@@ -56,6 +57,8 @@ pub(crate) struct Journal {
     stalled: Option<Moment>,
     news: DiskNews,
     rewrite: Option<Rewrite>,
+    /// Slots whose images the life before has written, of the rewrite that this one goes on with.
+    pub(crate) rewritten: SlotSet,
     /// Memory for the records of one piece.
     piece: Vec<u8>,
     now: Now,
@@ -100,6 +103,7 @@ impl Journal {
             stalled: None,
             news: DiskNews::default(),
             rewrite: None,
+            rewritten: SlotSet::default(),
             piece: Vec::new(),
             now: Now::default(),
         }
@@ -108,12 +112,13 @@ impl Journal {
     /// Notes a change. Returns the ticket of the block with which it is on disk.
     #[inline]
     pub(crate) fn change(&mut self, slot: Slot, version: Version, records: &[u8]) -> u64 {
-        self.make_room();
         LogItem::Change { version, records }.write(slot, &mut self.open.bytes);
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.owed_bytes += IMAGE_SHARE * records.len();
         }
-        self.open.ticket
+        let ticket = self.open.ticket;
+        self.make_room();
+        ticket
     }
 
     /// Notes that a slot holds this, whatever it held. Returns a ticket as for a change.
@@ -191,6 +196,11 @@ impl Journal {
                 self.open.ends_rewrite = true;
                 return self.seal();
             };
+            if self.rewritten.contains(state.slot) {
+                self.rewritten.remove(state.slot);
+                rewrite.place += 1;
+                continue;
+            }
             if rewrite.begun.is_none() {
                 LogItem::ImageBegins { replaces: false }.write(state.slot, &mut self.open.bytes);
             }
@@ -258,9 +268,15 @@ impl Journal {
     pub(crate) fn begin_turn(&mut self, now: Now) -> bool {
         self.now = now;
         let is_late = self.policy != SyncPolicy::Never && self.lag() >= LATE;
-        let is_behind = is_late || self.unsynced_bytes > self.unsynced_bytes_max;
+        let is_behind = is_late || self.is_overfull();
         self.stalled = is_behind.then(|| self.stalled.unwrap_or(now.moment));
         is_behind && matches!(self.trouble(), None | Some(DiskTrouble::Full))
+    }
+
+    /// Whether more is not on disk than may be.
+    #[inline]
+    pub(crate) fn is_overfull(&self) -> bool {
+        self.unsynced_bytes > self.unsynced_bytes_max
     }
 
     /// Why writes are refused, if they are.

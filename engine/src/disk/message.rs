@@ -1,5 +1,6 @@
 //! What shards and the writer of the log tell each other.
 
+use bytes::Bytes;
 use piccolo_schema::time::UnixMillis;
 
 use super::segment::BLOCK_HEAD_BYTES;
@@ -37,33 +38,51 @@ impl Block {
     }
 }
 
+/// Items of the log, on their way to the shards at the start.
+#[derive(Clone, Debug)]
+pub(crate) struct Lot {
+    pub(crate) items: Bytes,
+    /// They belong to a rewrite that has not ended: its images need not be written again.
+    pub(crate) of_rewrite: bool,
+}
+
 /// How far the disk is, for one shard. The latest says all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct DiskNews {
     /// The ticket of its last block that is on disk.
-    pub(super) synced: u64,
+    pub(crate) synced: u64,
     /// How many rewrites have begun: for each one it is to write an image of every slot.
-    pub(super) rewrites: u64,
-    pub(super) trouble: Option<DiskTrouble>,
+    pub(crate) rewrites: u64,
+    pub(crate) trouble: Option<DiskTrouble>,
 }
 
-/// Why writes are refused, as a client is told.
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+/// Why writes are refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DiskTrouble {
-    #[error("MISCONF the disk of this node has not answered for seconds. Nothing was changed.")]
     Late,
     /// What is left is needed to make room.
-    #[error("MISCONF the disk of this node is full: free some room. Nothing was changed.")]
     Full,
     /// Nothing is left.
-    #[error("MISCONF the disk of this node is full: free some room. Nothing was changed.")]
     Exhausted,
-    #[error("MISCONF the disk of this node fails: its log says how. Nothing was changed.")]
     Failed,
 }
 
 impl DiskTrouble {
+    /// What a client is told.
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Late => {
+                "MISCONF the disk of this node has not answered for seconds. Nothing was changed."
+            }
+            Self::Full | Self::Exhausted => {
+                "MISCONF the disk of this node is full: free some room. Nothing was changed."
+            }
+            Self::Failed => {
+                "MISCONF the disk of this node fails: its log says how. Nothing was changed."
+            }
+        }
+    }
+
     /// Its number in the metrics; 0 is none.
     pub(crate) fn state(self) -> u64 {
         match self {

@@ -5,7 +5,7 @@
 //! shard: Journal --blocks--> Writer --> Directory --> Reader --items--> shard: Shelf
 //! ```
 //!
-//! Nothing here touches a file or a clock: a [`Directory`] is real in a node, and loses what a
+//! Nothing here touches a file or a clock: a `Directory` is real in a node, and loses what a
 //! power cut loses in tests.
 
 pub(crate) mod backup;

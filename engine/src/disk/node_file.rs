@@ -14,7 +14,7 @@ use super::error::{DiskError, FORMAT};
 use super::segment;
 
 const MAGIC: &[u8] = b"PICONODE";
-const COPIES: [&str; 2] = ["node", "node.copy"];
+pub(super) const COPIES: [&str; 2] = ["node", "node.copy"];
 /// Bytes of a copy that are looked at.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -25,6 +25,10 @@ pub(crate) struct NodeFile {
     pub(crate) name: String,
     /// Their numbers. Others are left over from a deletion, or have no block yet.
     pub(super) segments: Range<u64>,
+    /// The first one of a rewrite; there is none under way unless it lies behind the oldest.
+    pub(super) rewrite: u64,
+    /// A block that is on disk, with all before it: a log that ends earlier has been cut.
+    pub(super) certain: u64,
     /// The copy that is written first: while it may be broken, the other one must stay whole.
     doubtful: usize,
 }
@@ -39,7 +43,8 @@ impl NodeFile {
         if let Some(node) = Self::read(directory)? {
             return Ok(node);
         }
-        let mut node = Self { cluster, name: name.to_owned(), segments: 1..1, doubtful: 0 };
+        let name = name.to_owned();
+        let mut node = Self { cluster, name, segments: 1..1, rewrite: 0, certain: 0, doubtful: 0 };
         node.write(directory)?;
         Ok(node)
     }
@@ -66,8 +71,15 @@ impl NodeFile {
 
     fn parse(mut fields: Fields<'_>, doubtful: usize) -> Option<Self> {
         let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
+        let (rewrite, certain) = (fields.u64()?, fields.u64()?);
         let name = String::from_utf8(fields.counted()?.to_vec()).ok()?;
-        Some(Self { cluster, name, segments, doubtful })
+        Some(Self { cluster, name, segments, rewrite, certain, doubtful })
+    }
+
+    /// The first segment of the rewrite that is under way.
+    pub(super) fn unfinished_rewrite(&self) -> Option<u64> {
+        Some(self.rewrite)
+            .filter(|first| (self.segments.start + 1..self.segments.end).contains(first))
     }
 
     /// Syncs the copy that was read: its writer may have been killed before it could.
@@ -79,11 +91,13 @@ impl NodeFile {
     /// Writes both copies, and waits until they are on disk.
     pub(crate) fn write(&mut self, directory: &mut impl Directory) -> io::Result<()> {
         let Range { start, end } = self.segments;
-        let mut content =
-            [&self.cluster.0.to_le_bytes()[..], &start.to_le_bytes(), &end.to_le_bytes()].concat();
+        let numbers = [start, end, self.rewrite, self.certain].map(u64::to_le_bytes);
+        let mut content = [&self.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_counted(self.name.as_bytes(), &mut content);
         let bytes = framed(FORMAT, &content);
         for _ in COPIES {
+            // By its name: the file that is open may have been deleted.
+            directory.close(COPIES[self.doubtful]);
             directory.write(COPIES[self.doubtful], 0, &bytes)?;
             directory.sync(COPIES[self.doubtful])?;
             directory.sync_names()?;

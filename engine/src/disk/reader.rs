@@ -1,17 +1,21 @@
 //! The blocks of a log, read in order and checked.
 //!
 //! Only the last segment can have a torn end, since each begins once all before it is on disk. A
-//! bad block anywhere else is damage, and so is one of which a later block says that it was there.
+//! bad block anywhere else is damage, and so is one of which a later block, or the file `node`,
+//! says that it was there.
 
 use std::io::{self, ErrorKind};
 
 use super::directory::Directory;
 use super::error::DiskError;
+use super::message::Lot;
 use super::node_file::NodeFile;
 use super::segment::{
     ALIGNMENT, BLOCK_HEAD_BYTES, BlockHead, SEGMENT_HEAD_BYTES, SegmentHead, is_whole, name_of,
 };
 
+/// Bytes of items that shards are given at once: a few milliseconds of work.
+const LOT_BYTES: usize = 1 << 20;
 /// Bytes that are read at once, unless a block has more.
 const WINDOW_BYTES: u64 = 1 << 20;
 
@@ -29,6 +33,8 @@ pub(crate) struct Reader {
     pub(super) segments: Vec<Found>,
     /// What is wrong with that one.
     flaw: Option<DiskError>,
+    rewrite: Option<u64>,
+    certain: u64,
     /// The segment that is being read, and where in it the next block begins.
     pub(super) place: usize,
     pub(super) at: u64,
@@ -59,6 +65,8 @@ impl Reader {
         Ok(Self {
             segments,
             flaw,
+            rewrite: node.unfinished_rewrite(),
+            certain: node.certain,
             place: 0,
             at,
             next_block,
@@ -84,14 +92,39 @@ impl Reader {
         left.saturating_sub(self.at)
     }
 
+    /// The items of the next blocks of one segment; `None` at the end.
+    pub(crate) fn next_lot(
+        &mut self,
+        directory: &mut impl Directory,
+    ) -> Result<Option<Lot>, DiskError> {
+        let Some(first) = self.next(directory)? else { return Ok(None) };
+        let mut items = Vec::with_capacity(LOT_BYTES + LOT_BYTES / 2);
+        items.extend_from_slice(first);
+        while items.len() < LOT_BYTES
+            && self.segment_due().is_none()
+            && let Some(more) = self.next(directory)?
+        {
+            items.extend_from_slice(more);
+        }
+        let of_rewrite =
+            self.rewrite.is_some_and(|first| first <= self.segments[self.place].head.number);
+        Ok(Some(Lot { items: items.into(), of_rewrite }))
+    }
+
+    /// The next segment, if the next block is its first.
+    fn segment_due(&self) -> Option<Found> {
+        self.segments
+            .get(self.place + 1)
+            .copied()
+            .filter(|next| next.head.first_block == self.next_block)
+    }
+
     /// The items of the next block; `None` at the end.
     pub(crate) fn next(
         &mut self,
         directory: &mut impl Directory,
     ) -> Result<Option<&[u8]>, DiskError> {
-        while let Some(next) = self.segments.get(self.place + 1)
-            && next.head.first_block == self.next_block
-        {
+        while let Some(next) = self.segment_due() {
             (self.place, self.at, self.seed) =
                 (self.place + 1, SEGMENT_HEAD_BYTES as u64, next.head.seed());
             self.window.clear();
@@ -101,7 +134,8 @@ impl Reader {
             (self.at, self.next_block) = (at + head.block_bytes() as u64, wanted + 1);
             return Ok(self.look(directory, at + BLOCK_HEAD_BYTES as u64, head.item_bytes)?);
         }
-        if self.place + 1 < self.segments.len() || self.is_vouched_for(directory)? {
+        let is_cut = wanted <= self.certain && self.flaw.is_none() && !self.segments.is_empty();
+        if is_cut || self.place + 1 < self.segments.len() || self.is_vouched_for(directory)? {
             return Err(DiskError::Damaged {
                 file: name_of(self.segments[self.place].head.number),
                 at,

@@ -4,6 +4,7 @@ use piccolo_schema::ids::{Slot, Version};
 
 use super::bytes::Fields;
 use super::item::LogItem;
+use super::message::Lot;
 use crate::lender::Lender;
 use crate::store::apply::apply_record;
 use crate::store::record::{self, NotARecord};
@@ -28,6 +29,9 @@ pub(crate) struct Shelved {
     /// The highest version that it has had.
     pub(crate) last: Version,
     image: Option<Box<Image>>,
+    /// Whether an image has begun, and whether it has ended, in a rewrite that is to go on.
+    began_in_rewrite: bool,
+    pub(crate) is_rewritten: bool,
 }
 
 /// An image that has not ended, and may never.
@@ -35,6 +39,7 @@ pub(crate) struct Shelved {
 struct Image {
     table: SlotTable,
     cursor: u64,
+    replaces: bool,
 }
 
 impl Shelf {
@@ -44,15 +49,19 @@ impl Shelf {
     }
 
     /// Takes in the next items of the log, whichever shards have written them.
-    pub(crate) fn replay(&mut self, items: &[u8]) -> Result<(), NotARecord> {
-        let (mut rest, mut next) = (Fields(items), Vec::with_capacity(AHEAD));
+    pub(crate) fn replay(&mut self, lot: &Lot) -> Result<(), NotARecord> {
+        let (mut rest, mut next) = (Fields(&lot.items), Vec::with_capacity(AHEAD));
         while !rest.0.is_empty() {
             let (slot, item) = LogItem::read(&mut rest).ok_or(NotARecord)?;
             next.extend(self.slots[slot.index()].is_some().then_some((slot, item)));
             if next.len() == AHEAD || rest.0.is_empty() {
                 self.prefetch(&next);
                 for (slot, item) in next.drain(..) {
-                    self.slots[slot.index()].get_or_insert_default().take_in(self.hasher, item)?;
+                    self.slots[slot.index()].get_or_insert_default().take_in(
+                        self.hasher,
+                        item,
+                        lot.of_rewrite,
+                    )?;
                 }
             }
         }
@@ -76,13 +85,18 @@ impl Shelf {
 }
 
 impl Shelved {
-    fn take_in(&mut self, hasher: KeyHasher, item: LogItem<'_>) -> Result<(), NotARecord> {
+    fn take_in(
+        &mut self,
+        hasher: KeyHasher,
+        item: LogItem<'_>,
+        of_rewrite: bool,
+    ) -> Result<(), NotARecord> {
         match item {
             LogItem::Change { version, records } => {
                 self.last = self.last.max(version);
+                // One that replaces has no change in its midst, unless its process ended there.
+                self.image.take_if(|image| image.replaces);
                 if let Some(table) = &mut self.table {
-                    // One that replaces has no change in its midst, unless its process ended there.
-                    self.image = None;
                     apply(table, hasher, records, None)?;
                 } else if let Some(image) = &mut self.image {
                     apply(&mut image.table, hasher, records, Some(image.cursor))?;
@@ -90,7 +104,9 @@ impl Shelved {
             }
             // What is only repeated is passed over, so that no slot is in memory twice.
             LogItem::ImageBegins { replaces } => {
-                self.image = (replaces || self.table.is_none()).then(Box::default);
+                self.image = (replaces || self.table.is_none())
+                    .then(|| Box::new(Image { replaces, ..Image::default() }));
+                self.began_in_rewrite = of_rewrite;
             }
             LogItem::Piece { cursor, records } => {
                 if let Some(image) = &mut self.image {
@@ -100,6 +116,7 @@ impl Shelved {
             }
             LogItem::ImageEnds { last, .. } => {
                 self.last = self.last.max(last);
+                self.is_rewritten = self.began_in_rewrite;
                 if let Some(image) = self.image.take() {
                     self.table = Some(image.table);
                 }

@@ -17,6 +17,8 @@ pub(crate) fn segment_bytes(room: u64) -> u64 {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     pub(super) segment: u64,
+    /// What one change may add.
+    pub(super) sudden: u64,
     pub(super) log: u64,
     pub(super) free: u64,
     /// What an image of every slot takes, about.
@@ -27,16 +29,17 @@ impl Space {
     /// Whether a log of so many files should be rewritten now. That needs room for the images, and
     /// for half as much of changes meanwhile: so it begins early where room is short.
     pub(super) fn wants_rewrite(&self, files: u64) -> bool {
-        let Self { segment, log, free, data } = *self;
+        let Self { segment, sudden, log, free, data } = *self;
         let is_long = log > 2 * data.max(segment) || files > log / segment + SHORT_SEGMENTS_MAX;
-        let is_pressed = free < data + data / 2 + 6 * segment && log > data + data / 4 + segment;
+        let is_pressed =
+            free < data + data / 2 + 6 * segment + 3 * sudden && log > data + data / 4 + segment;
         (is_long || is_pressed) && free > data + SEGMENT_BYTES_MIN / 2
     }
 
     /// Whether what is left is needed to make room, once so many bytes of images are written, and
     /// for changes that are on their way.
     pub(super) fn is_full(&self, imaged: u64) -> bool {
-        self.free < self.data.saturating_sub(imaged) + 3 * self.segment
+        self.free < self.data.saturating_sub(imaged) + 3 * self.segment + 2 * self.sudden
     }
 }
 
@@ -49,7 +52,7 @@ mod tests {
         let (segment, step) = (segment_bytes(disk), data / 1000);
         let (mut log, mut longest, mut imaged) = (data, 0, None);
         for _ in 0..10 * disk / step {
-            let space = Space { segment, log, free: disk - log, data };
+            let space = Space { segment, sudden: 0, log, free: disk - log, data };
             if space.is_full(imaged.unwrap_or(0)) {
                 return None;
             }

@@ -32,6 +32,8 @@ pub(crate) struct Writer<D> {
     chain: Chain<D>,
     policy: SyncPolicy,
     segment_bytes: u64,
+    /// Bytes of the longest so far: as much may come again before anybody can be refused.
+    longest_block: u64,
     /// All that is not known to be on disk: after a failure it is written again, to another file.
     blocks: VecDeque<Block>,
     /// How many of them are written, and how many a sync is under way for.
@@ -69,6 +71,8 @@ pub(crate) struct Report {
     pub(crate) rewrites: u64,
     pub(crate) failures: u64,
     pub(crate) is_full: bool,
+    /// Somebody has deleted segments: memory alone has all, until the log is rewritten.
+    pub(crate) lacks_segments: bool,
 }
 
 impl<D: Directory> Writer<D> {
@@ -79,8 +83,20 @@ impl<D: Directory> Writer<D> {
         segment_bytes: u64,
         shards: u16,
     ) -> Self {
+        // Two thirds of what a rewrite adds are images, at least.
+        let rewrite = chain.unfinished_rewrite().map(|(first_segment, bytes)| Rewrite {
+            first_segment,
+            shards_left: shards.into(),
+            image_bytes: bytes / 3 * 2,
+        });
+        let report = Report {
+            rewrites: rewrite.is_some().into(),
+            log_bytes: chain.bytes(),
+            ..Report::default()
+        };
         Self {
             chain,
+            longest_block: 0,
             policy,
             segment_bytes,
             blocks: VecDeque::new(),
@@ -89,11 +105,11 @@ impl<D: Directory> Writer<D> {
             sync_due: Moment(0),
             vouch_due: Moment::NEVER,
             synced: vec![0; shards.into()],
-            rewrite: None,
+            rewrite,
             look_due: Moment(0),
             retry_due: None,
             failure: None,
-            report: Report::default(),
+            report,
         }
     }
 
@@ -103,6 +119,7 @@ impl<D: Directory> Writer<D> {
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.image_bytes += block.image_bytes as u64;
         }
+        self.longest_block = self.longest_block.max(block.item_bytes as u64);
         self.blocks.push_back(block);
     }
 
@@ -116,7 +133,8 @@ impl<D: Directory> Writer<D> {
     }
 
     pub(crate) fn trouble(&self) -> Option<DiskTrouble> {
-        self.failure.or(self.report.is_full.then_some(DiskTrouble::Full))
+        let lack = self.report.lacks_segments.then_some(DiskTrouble::Failed);
+        self.failure.or(lack).or(self.report.is_full.then_some(DiskTrouble::Full))
     }
 
     pub(crate) fn is_rewriting(&self) -> bool {
@@ -189,14 +207,16 @@ impl<D: Directory> Writer<D> {
 
     /// Has everything on disk, for a node that stops.
     pub(crate) fn close(mut self, now: Now) -> io::Result<()> {
-        if self.blocks.is_empty() && self.vouch_due == Moment::NEVER {
-            return Ok(());
+        if !self.blocks.is_empty() || self.vouch_due != Moment::NEVER {
+            self.write()?;
+            self.sync()?;
+            self.vouch(now);
+            self.write()?;
+            self.sync()?;
         }
-        self.write()?;
-        self.sync()?;
-        self.vouch(now);
-        self.write()?;
-        self.sync()
+        // A log is whole without that, for which a full disk may have no room.
+        drop(self.chain.seal());
+        self.chain.is_complete()?.then_some(()).ok_or(io::Error::other("segments were deleted"))
     }
 
     fn vouch(&mut self, now: Now) {
@@ -263,12 +283,15 @@ impl<D: Directory> Writer<D> {
 
     fn look_at_space(&mut self, data: u64) -> io::Result<()> {
         let (log, free) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
-        let space = Space { segment: self.segment_bytes, log, free, data };
+        let sudden = self.longest_block.min(data);
+        let space = Space { segment: self.segment_bytes, sudden, log, free, data };
         (self.report.log_bytes, self.report.free_bytes) = (log, free);
         self.report.is_full = space.is_full(self.rewrite.map_or(0, |rewrite| rewrite.image_bytes));
-        if self.rewrite.is_none() && space.wants_rewrite(self.chain.files()) {
+        self.report.lacks_segments = !self.chain.is_complete()?;
+        let is_due = self.report.lacks_segments || space.wants_rewrite(self.chain.files());
+        if self.rewrite.is_none() && is_due {
             self.sync()?;
-            let (first_segment, shards_left) = (self.chain.begin_segment()?, self.synced.len());
+            let (first_segment, shards_left) = (self.chain.begin_rewrite()?, self.synced.len());
             self.rewrite = Some(Rewrite { first_segment, shards_left, image_bytes: 0 });
             self.report.rewrites += 1;
         }

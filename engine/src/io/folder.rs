@@ -56,11 +56,7 @@ impl Folder {
         let file = file.map_err(|error| explained(path, error.into()))?;
         for tried in 0..LOCK_TRIES {
             match file.try_lock() {
-                Ok(()) => {
-                    // A courtesy, for which a full disk may have no room.
-                    drop(file.write_all_at(format!("{:<10}\n", std::process::id()).as_bytes(), 0));
-                    return Ok(Self { lock: Some(file), ..Self::to_read(path) });
-                }
+                Ok(()) => return Ok(Self { lock: Some(signed(file)), ..Self::to_read(path) }),
                 Err(TryLockError::Error(error)) => return Err(error.into()),
                 Err(TryLockError::WouldBlock) if tried == 0 => {
                     log::info!("{} is in use: waiting 10 s for it", path.display());
@@ -78,8 +74,26 @@ impl Folder {
         CAVEATS.iter().find(|(magic, _)| *magic == kind).map(|(_, caveat)| *caveat)
     }
 
+    /// Takes the lock anew if it was deleted. Fails if there is another one: then the files are
+    /// those of another node, or of a backup.
+    fn keep_lock(&mut self) -> io::Result<()> {
+        let Some(held) = &self.lock else { return Ok(()) };
+        let (held, path) = (held.metadata()?, self.path.join("lock"));
+        match path.metadata() {
+            Ok(found) if (found.dev(), found.ino()) == (held.dev(), held.ino()) => Ok(()),
+            Ok(_) => Err(io::Error::other("another directory has taken the place of this node's")),
+            Err(_) => {
+                let file = options(true).create_new(true).open(path)?;
+                file.try_lock()?;
+                self.lock = Some(signed(file));
+                Ok(())
+            }
+        }
+    }
+
     fn file(&mut self, name: &str, create: bool) -> io::Result<&Arc<File>> {
         if !self.files.contains_key(name) {
+            self.keep_lock()?;
             let file = options(self.lock.is_some()).create(create).open(self.path.join(name));
             let file =
                 file.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
@@ -91,6 +105,7 @@ impl Folder {
 
 impl Directory for Folder {
     fn names(&mut self) -> io::Result<Vec<String>> {
+        self.keep_lock()?;
         fs::read_dir(&self.path)?
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
@@ -179,6 +194,12 @@ fn sync(file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// Writes the id of this process into a lock: a courtesy, for which a full disk may have no room.
+fn signed(lock: File) -> File {
+    drop(lock.write_all_at(format!("{:<10}\n", std::process::id()).as_bytes(), 0));
+    lock
+}
+
 fn options(write: bool) -> fs::OpenOptions {
     let mut options = File::options();
     options.read(true).write(write).mode(0o600);
@@ -194,20 +215,25 @@ fn make(path: &Path) -> io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-/// An error about `path`, with whose that is if it is not for this process.
+/// An error about the directory `path`, with whose file is in the way if that is the cause.
 pub(super) fn explained(path: &Path, error: DiskError) -> DiskError {
-    use ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem};
-    match error {
-        DiskError::Io(error)
-            if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | NotADirectory) =>
+    let user = rustix::process::geteuid().as_raw();
+    match (error, of_another(path, user)) {
+        (DiskError::Io(error), Some((path, owner)))
+            if error.kind() == ErrorKind::PermissionDenied =>
         {
-            let node = std::path::absolute(path.join("node")).unwrap_or_default();
-            let owner = node
-                .ancestors()
-                .find_map(|path| path.metadata().ok())
-                .map_or(0, |found| found.uid());
-            DiskError::Forbidden { error, owner, user: rustix::process::geteuid().as_raw() }
+            DiskError::Forbidden { error, path, owner, user }
         }
-        other => other,
+        (other, _) => other,
     }
+}
+
+/// What is not that of `user`, and its owner: the nearest directory, or a file in this one.
+fn of_another(path: &Path, user: u32) -> Option<(PathBuf, u32)> {
+    let nearest =
+        std::path::absolute(path).ok()?.ancestors().find(|path| path.exists())?.to_owned();
+    let entries = path.read_dir().into_iter().flatten().flatten();
+    let files = entries.map(|entry| entry.path()).filter(|path| path.is_file());
+    let owned = |path: PathBuf| path.metadata().ok().map(|found| (path, found.uid()));
+    std::iter::once(nearest).chain(files).filter_map(owned).find(|(_, owner)| *owner != user)
 }

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread::Thread;
 
-use bytes::Bytes;
 use crossbeam_queue::{ArrayQueue, SegQueue};
 
 use super::doorbell::Doorbell;
-use crate::disk::message::{Block, DiskNews};
+use crate::disk::message::{Block, DiskNews, Lot};
 use crate::shard::Shard;
 
 /// Lots of items that are read ahead of a shard at most.
@@ -19,7 +18,7 @@ const READ_AHEAD: usize = 4;
 pub(super) struct LogLine {
     pub(super) bell: Arc<Doorbell>,
     /// At the start: items of the log, how many lots of them are applied, and whether one was not.
-    pub(super) items: ArrayQueue<Bytes>,
+    pub(super) items: ArrayQueue<Lot>,
     pub(super) applied: AtomicUsize,
     pub(super) refused: AtomicBool,
     /// The latest alone.

@@ -1,12 +1,11 @@
 //! The thread of the log: it reads the log into the shards, and from then on writes what they do.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use bytes::Bytes;
 use piccolo_schema::ids::{ClusterId, NodeId};
 
 use super::clock::{self, Clock};
@@ -23,8 +22,6 @@ use crate::disk::{Directory, DiskError, DiskSettings};
 use crate::seldom::Seldom;
 use crate::shard::Shared;
 
-/// Bytes of items that shards are given at once: a few milliseconds of work.
-const LOT_BYTES: usize = 1 << 20;
 /// Time between two lines on how far reading is.
 const PROGRESS: Duration = Duration::from_secs(2);
 
@@ -60,6 +57,9 @@ impl DataDirectory {
             return Err(DiskError::OtherNode(node.name));
         }
         let reader = Reader::open(&mut folder, &node)?.whole()?;
+        if reader.bytes() == 0 {
+            tell_of_empty_start(&path, &folder.names()?);
+        }
         let segment_bytes = segment_bytes(folder.free_bytes()? + reader.bytes());
         Ok(Self {
             settings: DiskSettings { path, sync: settings.sync },
@@ -68,6 +68,19 @@ impl DataDirectory {
             folder,
             reader,
         })
+    }
+}
+
+/// Says that there is no log in a directory with these entries, and what may have been meant.
+fn tell_of_empty_start(path: &Path, names: &[String]) {
+    log::info!("{} has no log yet: the node begins without keys", path.display());
+    for entry in names.iter().map(|name| path.join(name)) {
+        let shown = entry.to_string_lossy().escape_debug().to_string();
+        if entry.join("node.copy").is_file() {
+            log::warn!("{shown} has a log, which is not read: name that as --data-dir");
+        } else if entry.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb")) {
+            log::warn!("{shown} is not read: `piccolo import` takes in its keys");
+        }
     }
 }
 
@@ -157,13 +170,10 @@ impl Keeper {
     fn read(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
         let DataDirectory { settings, folder, reader, .. } = directory;
         let (gauges, began) = (&self.shared[0].log, self.clock.now().moment);
-        let (mut told, mut lots, mut goes_on) = (began, 0, true);
-        while goes_on && !self.stops.load(SeqCst) {
-            let mut lot = Vec::with_capacity(LOT_BYTES + LOT_BYTES / 2);
-            while goes_on && lot.len() < LOT_BYTES {
-                goes_on = reader.next(folder)?.map(|items| lot.extend_from_slice(items)).is_some();
-            }
-            let lot = Bytes::from(lot);
+        let (mut told, mut lots) = (began, 0);
+        while !self.stops.load(SeqCst)
+            && let Some(lot) = reader.next_lot(folder)?
+        {
             for line in &self.lines {
                 self.wait_until(|| line.items.push(lot.clone()).is_ok());
                 line.bell.ring();
@@ -180,7 +190,7 @@ impl Keeper {
         if self.lines.iter().any(|line| line.refused.load(SeqCst)) {
             return Err(DiskError::Senseless);
         }
-        if !goes_on {
+        if !self.stops.load(SeqCst) {
             let (bytes, seconds) =
                 (reader.bytes(), self.clock.now().moment.since(began).as_secs_f64());
             let (path, sync) = (settings.path.display(), settings.sync);
@@ -253,6 +263,9 @@ impl Keeper {
                  refused until you free some room, or delete keys",
                 report.free_bytes
             ),
+            (None, Some(_)) if report.lacks_segments => {
+                log::error!("segments were deleted: writes are refused until the log is rewritten");
+            }
             (Some(_), None) => log::info!("the disk takes writes again"),
             _ => {}
         }

@@ -59,7 +59,7 @@ use piccolo_schema::time::{Moment, Now};
 
 use crate::disk::DiskSettings;
 use crate::disk::journal::Journal;
-use crate::disk::message::{Block, DiskNews};
+use crate::disk::message::{Block, DiskNews, Lot};
 use crate::disk::shelf::Shelf;
 use crate::store::KeyHasher;
 use crate::store::record::NotARecord;
@@ -206,9 +206,9 @@ impl Shard {
     }
 
     /// Takes in the next items of the log. Slots begin with them when the cluster is entered.
-    pub(crate) fn replay(&mut self, items: &[u8]) -> Result<(), NotARecord> {
+    pub(crate) fn replay(&mut self, lot: &Lot) -> Result<(), NotARecord> {
         let shelf = self.slots.feed.disk.as_mut().and_then(|disk| disk.shelf.as_mut());
-        shelf.ok_or(NotARecord)?.replay(items)
+        shelf.ok_or(NotARecord)?.replay(lot)
     }
 
     /// Takes in how far the disk is.

@@ -163,6 +163,27 @@ fn a_directory_that_cannot_be_used_says_why() {
     refused(node, 2, "0000000000000001.segment is damaged at byte");
 }
 
+#[test]
+fn files_that_are_deleted_under_a_node_are_written_again() {
+    let data = folder("disk-deleted").join("data");
+    let mut node = node_on(&data, "always");
+    assert_eq!(start(&mut node).call(&["SET", "k", "precious"]), Reply::ok());
+    for pattern in ["*01.segment", "node*", "*"] {
+        node.kill();
+        let mut client = start(&mut node);
+        assert_eq!(client.call(&["INCR", "lives"]).error(), None);
+        let count = |printed: &str| printed.matches("takes writes again").count();
+        let (before, told) = (contents(&mut client), count(&node.running().printed()));
+        run_well(Command::new("find").arg(&data).args(["-type", "f", "-name", pattern, "-delete"]));
+        until(LIMIT, "the log is whole again", || {
+            let printed = node.running().printed();
+            (count(&printed) > told).then_some(()).ok_or(printed)
+        });
+        node.kill();
+        assert!(before.len() == 2 && contents(&mut start(&mut node)) == before, "{pattern}");
+    }
+}
+
 /// A small file system, for as long as this is kept. Only root can make one.
 struct SmallDisk(PathBuf);
 

@@ -148,7 +148,7 @@ fn arguments(name: &str, ports: Ports, seed: Option<SocketAddr>, flags: &DevFlag
         format!("--pin={}", flags.pin),
         format!("--log-level={}", flags.log_level),
     ];
-    arguments.extend(flags.data_dir.iter().map(|path| format!("--data-dir={path}/{name}")));
+    arguments.extend(flags.data_dir.iter().map(|path| format!("--data-dir={path}")));
     arguments.push(seed.map_or_else(|| "--create".into(), |seed| format!("--join={seed}")));
     arguments
 }

@@ -68,8 +68,8 @@ impl Life {
         let node = NodeFile::read_or_create(&mut disk, CLUSTER, "a")?;
         let (mut reader, mut shelf) =
             (Reader::open(&mut disk, &node)?, Shelf::new(HASHER, |slot| slot.index() < SLOTS));
-        while let Some(items) = reader.next(&mut disk)? {
-            shelf.replay(items).map_err(|_| DiskError::Senseless)?;
+        while let Some(lot) = reader.next_lot(&mut disk)? {
+            shelf.replay(&lot).map_err(|_| DiskError::Senseless)?;
         }
         let chain = Chain::resume(disk, node, &reader, NodeId(seed.into()))?;
         let mut journals = [0, 1].map(|shard| Journal::new(shard, policy, HASHER, SEGMENT_BYTES));
@@ -79,6 +79,7 @@ impl Life {
                 (shelved.table.is_none(), Version { term: Term(shelved.last.term.0 + 1), seq: 0 });
             let mut past =
                 Past { table: shelved.table.unwrap_or_default(), last, states: Vec::new() };
+            journals[index % SHARDS].rewritten.set(past.state(index).slot, shelved.is_rewritten);
             if is_new {
                 journals[index % SHARDS].replace(&past.state(index));
             }

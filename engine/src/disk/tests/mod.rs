@@ -7,7 +7,7 @@ use piccolo_schema::ids::ClusterId;
 use proptest::prelude::*;
 
 use super::backup::Backup;
-use super::message::DiskTrouble;
+use super::message::{DiskTrouble, Lot};
 use super::node_file::{NodeFile, framed};
 use super::segment::{BLOCK_HEAD_BYTES, name_of};
 use super::shelf::Shelf;
@@ -52,7 +52,11 @@ fn a_power_cut_at_any_call_loses_nothing_that_was_said_to_be_on_disk() {
         |disk, call| disk.0.borrow_mut().dies_at = Some(call),
         |disk, before| {
             disk.0.borrow_mut().cut_power();
-            start(disk).is_ok_and(|next| before.is_none_or(|before| next.follows(&before)))
+            let mut next = start(disk).unwrap();
+            let follows = before.is_none_or(|before| next.follows(&before));
+            // It ends the rewrite that may have been under way.
+            next.run(disk, 1);
+            follows && next.settle() && start(disk).is_ok_and(|last| last.follows(&next))
         },
     );
 }
@@ -100,7 +104,8 @@ proptest! {
     ) {
         let mut shelf = Shelf::new(KeyHasher::new(CLUSTER), |slot| slot.index() == 0);
         let begins = [2, 0, 0, 0, 1];
-        let refused = shelf.replay(&[&begins[..], &rest].concat()).is_err();
+        let lot = Lot { items: [&begins[..], &rest].concat().into(), of_rewrite: false };
+        let refused = shelf.replay(&lot).is_err();
         prop_assert!(refused || rest.first() != Some(&0), "no item is of kind 0");
     }
 }
@@ -211,4 +216,34 @@ fn beside_a_stuck_disk_writes_wait_after_two_seconds_and_are_refused_after_seven
     disk.0.borrow_mut().is_stuck = false;
     assert!(life.settle());
     assert_eq!((life.journals[0].lag(), life.journals[0].trouble()), (Duration::ZERO, None));
+}
+
+/// To begin anew it would need the room that its first images have taken.
+#[test]
+fn a_rewrite_goes_on_after_a_restart_with_the_slots_that_are_left() {
+    let disk = Disk::default();
+    let mut life = Life::start(&disk, SyncPolicy::Always, 7).unwrap();
+    while !life.writer.is_rewriting() {
+        life.run(&disk, 1);
+    }
+    life.turn(5);
+    assert!(life.writer.is_rewriting());
+    let mut next = start(&disk).unwrap();
+    assert!(next.writer.is_rewriting() && !next.journals[1].rewritten.is_empty());
+    assert!(next.settle() && !next.writer.is_rewriting() && next.writer.report.rewrites == 1);
+    assert!(start(&disk).unwrap().follows(&life));
+}
+
+#[test]
+fn a_backup_or_the_log_of_a_stopped_node_that_is_cut_anywhere_is_refused() {
+    let ((mut stopped, life), mut copy) = (short_log(), Disk::default());
+    Backup::check(&mut stopped).unwrap().copy(&mut stopped, &mut copy).unwrap();
+    life.writer.close(life.now).unwrap();
+    for mut disk in [copy, stopped] {
+        assert!(start(&disk.fork()).is_ok());
+        for bytes in (0..disk.open(&name_of(2)).unwrap()).rev() {
+            disk.truncate(&name_of(2), bytes).unwrap();
+            assert!(matches!(start(&disk), Err(DiskError::Damaged { .. })), "at {bytes}");
+        }
+    }
 }

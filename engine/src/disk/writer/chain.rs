@@ -1,14 +1,14 @@
 //! The segments of a log, one behind the other. Each step leaves files that can be read, wherever
 //! the power goes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use piccolo_schema::ids::NodeId;
 
 use crate::disk::directory::Directory;
 use crate::disk::message::Block;
-use crate::disk::node_file::NodeFile;
+use crate::disk::node_file::{COPIES, NodeFile};
 use crate::disk::reader::Reader;
 use crate::disk::segment::{BlockHead, SEGMENT_HEAD_BYTES, SegmentHead, name_of, number_of};
 
@@ -106,6 +106,19 @@ impl<D: Directory> Chain<D> {
         Ok(number)
     }
 
+    /// Begins the first segment of a rewrite, so that the next life knows it. Returns its number.
+    pub(super) fn begin_rewrite(&mut self) -> io::Result<u64> {
+        self.node.rewrite = self.begin_segment()?;
+        self.node.write(&mut self.directory)?;
+        Ok(self.node.rewrite)
+    }
+
+    /// The first segment of a rewrite that the life before has begun, and the bytes since.
+    pub(super) fn unfinished_rewrite(&self) -> Option<(u64, u64)> {
+        let first = self.node.unfinished_rewrite()?;
+        Some((first, self.closed.range(first..).map(|(_, bytes)| bytes).sum()))
+    }
+
     fn close_segment(&mut self) {
         let Some(open) = self.open.take() else { return };
         self.directory.close(&open.name);
@@ -155,6 +168,22 @@ impl<D: Directory> Chain<D> {
         if let Some(open) = &mut self.open {
             open.synced_bytes += block.bytes.len() as u64;
         }
+    }
+
+    /// Whether all closed segments are still there. Fails if a file has gone that is written to.
+    pub(super) fn is_complete(&mut self) -> io::Result<bool> {
+        let names = BTreeSet::from_iter(self.directory.names()?);
+        let mut written = self.open.iter().map(|open| open.name.as_str()).chain(COPIES);
+        match written.find(|name| !names.contains(*name)) {
+            Some(name) => Err(io::Error::other(format!("{name} has been deleted"))),
+            None => Ok(self.closed.keys().all(|number| names.contains(&name_of(*number)))),
+        }
+    }
+
+    /// Says in the file `node` where the log ends, so that a copy of it cannot be cut unnoticed.
+    pub(super) fn seal(&mut self) -> io::Result<()> {
+        self.node.certain = self.synced_block;
+        self.node.write(&mut self.directory)
     }
 
     /// Says in the file `node` that segments count from this one on, and then removes older ones.

@@ -55,7 +55,7 @@ impl Reactor {
         }
         let seconds = self.drain.as_secs();
         if self.wiring.log.is_some() {
-            log::info!("stopping: its keys stay on disk");
+            log::info!("stopping once all is on disk");
         } else if returns {
             log::info!("stopping to be started anew: others lead its slots within {seconds} s");
         } else {

@@ -4,7 +4,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
 use super::dialogue::Dialogue;
-use crate::command::run::{OUT_OF_MEMORY, discarded};
+use crate::command::run::discarded;
 use crate::command::{Place, SessionCommand};
 use crate::resp::{Args, Reply};
 use crate::shard::clients::budget::QUEUE_OUT_OF_MEMORY;
@@ -57,8 +57,8 @@ impl Dialogue<'_> {
         let transaction = session.transaction.take().unwrap_or_default();
         let bytes = transaction.kept_bytes() + watched.kept_bytes();
         let queue = transaction.commands;
-        if self.slots.lacks_room_for_any(&self.around.context, &queue) {
-            return self.refuse_exec(&discarded(OUT_OF_MEMORY));
+        if let Some(text) = self.slots.refusal_of_any(&self.around.context, &queue) {
+            return self.refuse_exec(&discarded(text));
         }
         let mut slots = queue.iter().filter_map(|queued| queued.slot);
         if door == Door::Cluster && slots.next().is_some_and(|one| slots.any(|slot| slot != one)) {

@@ -8,6 +8,7 @@ use piccolo_schema::ids::{Era, Slot, Version};
 
 use super::durability::Durability;
 use crate::disk::journal::SlotState;
+use crate::shard::mesh::work::Work;
 use crate::store::SlotTable;
 
 /// A change of one slot, as soon as its entries have it. It may not be committed yet.
@@ -60,6 +61,12 @@ impl ChangeFeed {
     #[inline]
     pub(super) fn is_plain(&self, slot: Slot, writes: bool) -> bool {
         self.disk.as_ref().is_none_or(|disk| disk.is_plain(slot, writes))
+    }
+
+    /// Whether work has to wait for the disk before it is executed.
+    #[inline]
+    pub(super) fn holds_back(&self, work: &Work<'_>) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.holds_back(work))
     }
 
     /// Whether anybody listens. If not, a slot without followers writes no records.

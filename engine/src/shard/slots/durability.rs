@@ -15,7 +15,21 @@ use crate::disk::message::DiskTrouble;
 use crate::disk::shelf::Shelf;
 use crate::measures::counters::Shared;
 use crate::measures::disk::JournalGauges;
+use crate::shard::mesh::work::Work;
 use crate::slot_set::SlotSet;
+
+/// Commands that write nothing but that keys are gone.
+const DELETIONS: [&str; 9] = [
+    "del",
+    "unlink",
+    "getdel",
+    "delifeq",
+    "delex",
+    "flushall",
+    "flushdb",
+    "slot.clear",
+    "n.delete",
+];
 
 /// What the slots of a shard have to do with the disk.
 #[derive(Debug)]
@@ -44,6 +58,7 @@ impl Durability {
     /// A change is in the block of this ticket.
     #[inline]
     pub(super) fn noted(&mut self, ticket: u64, slot: Slot, version: Version) {
+        self.is_strict |= self.journal.is_overfull();
         if self.journal.policy == SyncPolicy::Always {
             self.awaited.push_back((ticket, slot, version));
             self.unsynced.insert(slot);
@@ -63,8 +78,8 @@ impl Durability {
         !self.is_strict || !writes && !self.unsynced.contains(slot)
     }
 
-    /// Why work is not executed, if it is not. On a full disk keys can still be deleted. Nothing is
-    /// read that would have to wait for a disk that does not write.
+    /// Why work is not executed, if it is not. Nothing is read that would have to wait for a disk
+    /// that does not write.
     #[inline]
     pub(super) fn refusal(
         &self,
@@ -72,12 +87,26 @@ impl Durability {
         kind: RequestKind,
         body: &[u8],
     ) -> Option<DiskTrouble> {
-        self.journal.trouble().filter(|trouble| match trouble {
-            DiskTrouble::Full => any_command(kind, body, Command::needs_memory),
-            DiskTrouble::Late | DiskTrouble::Exhausted | DiskTrouble::Failed => {
-                self.unsynced.contains(slot) || any_command(kind, body, Command::is_write)
-            }
+        self.journal.trouble().filter(|trouble| {
+            *trouble != DiskTrouble::Full && self.unsynced.contains(slot)
+                || any_command(kind, body, |command| self.refusal_of(command).is_some())
         })
+    }
+
+    /// Why a command is refused, if it is. On a full disk keys can still be deleted: that takes
+    /// less room than it spares the next rewrite.
+    pub(super) fn refusal_of(&self, command: &Command) -> Option<DiskTrouble> {
+        let deletes = |trouble| trouble == DiskTrouble::Full && DELETIONS.contains(&command.name);
+        self.journal.trouble().filter(|trouble| command.is_write() && !deletes(*trouble))
+    }
+
+    /// Whether work that is on its way already has to wait for the disk: a short command may make a
+    /// long change, so that the next turn would be too late.
+    #[inline]
+    pub(super) fn holds_back(&self, work: &Work<'_>) -> bool {
+        self.journal.is_overfull()
+            && any_command(work.head.kind, work.body, Command::is_write)
+            && self.refusal(work.head.slot, work.head.kind, work.body).is_none()
     }
 
     /// Looks at how far the disk is behind. Returns whether writes have to wait for it, here or in
@@ -90,7 +119,7 @@ impl Durability {
             gauges.delays.set(gauges.delays.get() + 1);
         }
         self.is_strict =
-            self.journal.policy == SyncPolicy::Always || self.journal.trouble().is_some();
+            waits || self.journal.policy == SyncPolicy::Always || self.journal.trouble().is_some();
         gauges.holds_writes.set(waits.into());
         shared.iter().any(|shared| shared.journal.holds_writes.get() != 0)
     }
@@ -108,4 +137,88 @@ impl Durability {
 pub(super) fn origin_behind(last: Version, wall: UnixMillis) -> Version {
     let origin = Version::origin(wall);
     Version { term: origin.term.max(Term(last.term.0 + 1)), ..origin }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::{ClusterId, NodeId};
+
+    use super::*;
+    use crate::command::{find, find_internal};
+    use crate::disk::DiskSettings;
+    use crate::disk::message::DiskNews;
+    use crate::shard::testing::{alone, connect};
+    use crate::shard::{Control, Shard, StreamKey};
+
+    /// One whose writes wait once a megabyte is not on disk.
+    fn shard(sync: SyncPolicy) -> Shard {
+        let (mut shard, cluster) = (alone(NodeId(1), Now::default()), ClusterId(7));
+        shard.keep_on_disk(&DiskSettings { path: "d".into(), sync }, cluster, 1 << 20);
+        shard.control(Control::Enter { cluster, create: true });
+        sync_all(&mut shard, None);
+        shard
+    }
+
+    /// Returns how many blocks there were.
+    fn sync_all(shard: &mut Shard, trouble: Option<DiskTrouble>) -> usize {
+        let blocks = std::iter::from_fn(|| shard.take_block(true)).count();
+        shard.hear_disk(DiskNews { synced: u64::MAX, rewrites: 0, trouble });
+        blocks
+    }
+
+    fn say(shard: &mut Shard, client: StreamKey, lines: &str) -> String {
+        shard.received(client, format!("{lines}\n").as_bytes());
+        shard.turn();
+        let said = String::from_utf8_lossy(shard.output(client)).into_owned();
+        shard.sent(client, said.len());
+        said
+    }
+
+    #[test]
+    fn with_always_nobody_hears_of_a_write_before_it_is_on_disk() {
+        let mut shard = shard(SyncPolicy::Always);
+        let [writer, reader, other] = [(); 3].map(|()| connect(&mut shard));
+        assert_eq!(say(&mut shard, writer, "SET k v"), "");
+        assert_eq!(say(&mut shard, reader, "GET k"), "");
+        assert_eq!(say(&mut shard, other, "GET other"), "$-1\r\n");
+        sync_all(&mut shard, None);
+        assert_eq!(
+            [writer, reader].map(|client| say(&mut shard, client, "")),
+            ["+OK\r\n", "$1\r\nv\r\n"]
+        );
+    }
+
+    #[test]
+    fn short_commands_that_make_long_changes_wait_for_the_disk_in_the_midst_of_a_turn() {
+        let mut shard = shard(SyncPolicy::EverySecond);
+        let client = connect(&mut shard);
+        let renames = "RENAME {k}a {k}b\nRENAME {k}b {k}a\n".repeat(20);
+        let mut said = say(&mut shard, client, &format!("SETRANGE {{k}}a 600000 x\n{renames}"));
+        for _ in 0..20 {
+            assert!(sync_all(&mut shard, None) <= 2);
+            said += &say(&mut shard, client, "");
+        }
+        assert_eq!(said, format!(":600001\r\n{}", "+OK\r\n".repeat(40)));
+    }
+
+    #[test]
+    fn on_a_full_disk_keys_are_only_deleted_and_no_transaction_is_done_in_part() {
+        let mut shard = shard(SyncPolicy::EverySecond);
+        let client = connect(&mut shard);
+        say(&mut shard, client, "MSET a 1 b 2\nMULTI\nSET new 1\nDEL a");
+        sync_all(&mut shard, Some(DiskTrouble::Full));
+        for refused in ["EXEC", "EXPIRE a 100", "MSET a 3 c 4"] {
+            assert!(say(&mut shard, client, refused).contains("MISCONF"), "{refused}");
+        }
+        assert_eq!(say(&mut shard, client, "DEL a\nFLUSHALL"), ":1\r\n+OK\r\n");
+        assert_eq!(say(&mut shard, client, "EXISTS b"), ":0\r\n");
+        for name in DELETIONS {
+            assert!(
+                find(name.as_bytes())
+                    .or(find_internal(name.as_bytes()))
+                    .is_some_and(Command::is_write),
+                "{name}"
+            );
+        }
+    }
 }

@@ -35,6 +35,9 @@ impl Slots {
         let (place, origin) =
             (self.place(slot), origin_behind(shelved.last, around.context.now.wall));
         self.begin_at(around, slot, origin, None);
+        if let Some(disk) = &mut self.feed.disk {
+            disk.journal.rewritten.set(slot, shelved.is_rewritten);
+        }
         let context = &mut around.context;
         if let Some(table) = shelved.table {
             // No change: it is what the slot held all along.

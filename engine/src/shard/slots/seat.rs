@@ -171,6 +171,11 @@ impl Seat {
         self.take_held()
     }
 
+    /// The work that has waited longest.
+    pub(super) fn first_held(&self) -> Option<Work<'_>> {
+        self.moving.as_ref()?.held.front().map(Held::work)
+    }
+
     /// Takes out the work that has waited longest.
     pub(super) fn take_held(&mut self) -> Option<Held> {
         let moving = self.moving.as_mut()?;

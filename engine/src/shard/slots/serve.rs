@@ -28,7 +28,7 @@ impl Slots {
         if seat.fenced(work.head.source, work.head.fence) {
             return self.bounce(around, place, work, asker);
         }
-        let free = !seat.has_held() && !self.allowance.is_used_up();
+        let free = !seat.has_held() && !self.allowance.is_used_up() && !self.feed.holds_back(work);
         let serves = self.may_serve(&around.context, place);
         if serves && free {
             self.execute(around, place, work, asker);
@@ -37,11 +37,11 @@ impl Slots {
             if self.seats[place].hold(work, asker) {
                 return;
             }
-            if !serves {
+            // Nothing is refused only to keep a turn short.
+            while serves && self.take_up(around, place, true) {}
+            if !serves || self.seats[place].has_held() {
                 return around.refuse(asker, ClusterError::Busy);
             }
-            // Nothing is refused only to keep a turn short.
-            while self.take_up(around, place, true) {}
             self.execute(around, place, work, asker);
         } else {
             self.bounce(around, place, work, asker);
@@ -130,7 +130,7 @@ impl Slots {
         if let Some(disk) = &self.feed.disk
             && let Some(trouble) = disk.refusal(self.slot_at(place), kind, body)
         {
-            reply.error(&trouble.to_string());
+            reply.error(trouble.text());
             return None;
         }
         let refusal = self.refusal(around, place, body.len());
@@ -189,8 +189,12 @@ impl Slots {
         self.seats[place].calm();
     }
 
-    /// Executes the first work that waits in a slot, or bounces it. Returns whether there was any.
+    /// Executes the first work that waits in a slot, or bounces it. Returns whether it could.
     fn take_up(&mut self, around: &mut Around, place: usize, serves: bool) -> bool {
+        if self.seats[place].first_held().is_some_and(|work| self.feed.holds_back(&work)) {
+            self.busy.insert(self.slot_at(place));
+            return false;
+        }
         let Some(held) = self.seats[place].take_held() else { return false };
         if held.is_late(around.context.now.moment) {
             around.refuse(held.asker, ClusterError::NotServed(self.slot_at(place)));

@@ -119,6 +119,9 @@ impl Slots {
         slot: Option<Slot>,
         args: &Args<'_>,
     ) -> Option<&'static str> {
+        if let Some(text) = self.disk_refusal(command) {
+            return Some(text);
+        }
         let memory = &context.memory;
         if command.needs_memory()
             && memory.policy.evicts()
@@ -147,8 +150,21 @@ impl Slots {
         )
     }
 
-    /// Whether any command of a transaction is refused so.
-    pub(crate) fn lacks_room_for_any(&self, context: &Context, queue: &[Queued]) -> bool {
+    /// Why a transaction is refused, for any of its commands.
+    pub(crate) fn refusal_of_any(
+        &self,
+        context: &Context,
+        queue: &[Queued],
+    ) -> Option<&'static str> {
+        let of_disk = queue.iter().find_map(|queued| self.disk_refusal(queued.command));
+        of_disk.or(self.lacks_room_for_any(context, queue).then_some(OUT_OF_MEMORY))
+    }
+
+    fn disk_refusal(&self, command: &Command) -> Option<&'static str> {
+        Some(self.feed.disk.as_ref()?.refusal_of(command)?.text())
+    }
+
+    fn lacks_room_for_any(&self, context: &Context, queue: &[Queued]) -> bool {
         !self.makes_room(context)
             && is_short_anywhere(context)
             && queue.iter().any(|queued| {

@@ -249,6 +249,10 @@ impl Exec {
                     for place in places {
                         Reply::new(&mut self.replies[*place], self.resp3).error(OUT_OF_MEMORY);
                     }
+                } else if self.parts > 1 && Failure::of(answer) == Some(Failure::Disk) {
+                    for place in places {
+                        self.replies[*place] = answer.to_vec();
+                    }
                 } else if is_error(answer) {
                     self.error.get_or_insert_with(|| answer.to_vec());
                 } else if let Some(items) = value::array_items(answer) {

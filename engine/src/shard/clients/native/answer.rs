@@ -65,7 +65,7 @@ fn error(reply: &[u8]) -> Answer<'_> {
     let reason = match Failure::of(reply) {
         Some(Failure::Unknown) => return Answer::Unknown(text),
         Some(Failure::NotServed) => Reason::NotServed,
-        Some(Failure::Busy) => Reason::Busy,
+        Some(Failure::Busy | Failure::Disk) => Reason::Busy,
         Some(Failure::OutOfMemory) => Reason::OutOfMemory,
         Some(Failure::NotAnInteger) => Reason::WrongType,
         Some(Failure::TooLarge) => Reason::TooLarge,
