@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use piccolo_engine::node::{Node, NodeConfig, Observed};
 use piccolo_engine::shard::{Control, MeshBatch, Shard, ShardConfig, Shared, StreamKey};
-use piccolo_gossip::{Config, Gossip, Keys, Me, Start};
+use piccolo_gossip::{Config, Gossip, Keys, Me, Report, Start};
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::limits::PROTOCOL;
@@ -211,6 +211,10 @@ impl Life {
             self.node_at = now;
         }
         self.node.observe(self.clock(now).moment, observed);
+        if let memory_max @ 1.. = self.shared[0].memory_bytes_max.get() {
+            let memory = self.shared.iter().map(|shared| shared.bytes.get()).sum();
+            self.node.report(Report { memory, memory_max, ..Report::default() });
+        }
     }
 
     /// Slots that this process has begun to send to others as a whole.

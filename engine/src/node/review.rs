@@ -11,6 +11,10 @@ use crate::plural::counted;
 use crate::shard::{Control, Members, NodeView, PeerView, RELIEVED_PERCENT, Wish};
 use crate::support::{Bonds, LEASE};
 
+/// Percent of its limit down to which a node with less memory than this one counts as full. The own
+/// limit does not hold the leaders here back: they would overfill it before they hear of it again.
+const SMALLER_RELIEVED_PERCENT: u64 = 75;
+
 impl Node {
     /// Whether a member has been dead for longer than the grace.
     pub(super) fn given_up(&self, member: &Member, now: Moment) -> bool {
@@ -134,9 +138,11 @@ impl Node {
         // What the dead said last is not so when they come back.
         let lives = |id| nodes.iter().any(|node| node.id == id && node.state.is_live());
         let others = || self.reports().filter(|(node, _)| *node != me && lives(*node));
+        let own_max =
+            self.reports().find(|(node, _)| *node == me).map_or(0, |(_, own)| own.memory_max);
         let full = others().filter_map(|(node, report)| {
             let was_full = self.members.full.contains_key(&node);
-            percent_if_full(report, was_full).map(|percent| (node, percent))
+            percent_if_full(report, was_full, own_max).map(|percent| (node, percent))
         });
         let full = full.collect();
         let shards = |id| Some(self.gossip.members().find(|member| member.id == id)?.shards);
@@ -149,10 +155,12 @@ impl Node {
 
 /// Percent of its memory that a node takes, if it is full: one that was is so until it is relieved,
 /// since others make room in steps.
-fn percent_if_full(report: &Report, was_full: bool) -> Option<u32> {
+fn percent_if_full(report: &Report, was_full: bool, own_max: u64) -> Option<u32> {
     let &Report { memory, memory_max, .. } = report;
     let percent = (u128::from(memory) * 100).div_ceil(u128::from(memory_max).max(1));
-    let full = report.is_full() || was_full && percent > u128::from(RELIEVED_PERCENT);
+    let is_smaller = own_max == 0 || memory_max < own_max;
+    let relieved = if is_smaller { SMALLER_RELIEVED_PERCENT } else { RELIEVED_PERCENT };
+    let full = report.is_full() || was_full && percent > u128::from(relieved);
     (memory_max > 0 && full).then(|| u32::try_from(percent).unwrap_or(u32::MAX))
 }
 
@@ -198,13 +206,15 @@ mod tests {
     #[test]
     fn a_node_that_was_full_is_so_until_there_is_some_room() {
         let report = |memory, memory_max| Report { memory, memory_max, ..Report::default() };
-        let told = |memory, was_full| percent_if_full(&report(memory, 1000), was_full);
+        let told = |memory, was_full| percent_if_full(&report(memory, 1000), was_full, 1000);
         assert_eq!(
             [told(1000, false), told(1001, false), told(12_000, false)],
             [None, Some(101), Some(1200)]
         );
         assert_eq!([told(981, true), told(980, true), told(0, true)], [Some(99), None, None]);
-        assert_eq!(percent_if_full(&report(5000, 0), true), None, "there is no limit");
+        assert_eq!(percent_if_full(&report(5000, 0), true, 0), None, "there is no limit");
+        let smaller = |memory| percent_if_full(&report(memory, 1000), true, 2000);
+        assert_eq!([760, 750].map(smaller), [Some(76), None]);
     }
 
     #[test]

@@ -114,3 +114,23 @@ fn a_node_that_died_full_has_nothing_refused() {
         assert!(world.history.errors.is_empty(), "{}", world.describe());
     });
 }
+
+#[test]
+fn a_smaller_node_that_was_relieved_is_not_overfilled_again() {
+    for_seeds("a_smaller_node_that_was_relieved_is_not_overfilled_again", 0..1, |seed| {
+        let mut world = three(seed);
+        let policy = command(&[b"CONFIG", b"SET", b"maxmemory-policy", b"allkeys-lru"]);
+        (0..2).for_each(|host| say(&mut world, host, [policy.clone()]));
+        limit(&mut world, 2, "allkeys-lru");
+        write(&mut world, &[0], 0);
+        world.quiet_clients();
+        world.run(5 * SECOND);
+        let set = |number: u32| command(&[b"SET", &number.to_be_bytes(), &vec![b'v'; 50_000]]);
+        say(&mut world, 0, (0..100).map(set));
+        for _ in 0..500 {
+            world.run(SECOND / 100);
+            let held = held(&mut world)[2];
+            assert!((LIMIT / 10 * 7..LIMIT / 10 * 11).contains(&held), "{held}");
+        }
+    });
+}

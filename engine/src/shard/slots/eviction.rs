@@ -139,6 +139,8 @@ impl Eviction {
         }
         if bytes > 0 {
             self.lower_brim(context.counters.tally.grown(), bytes as usize);
+        } else if let Some(room) = room_beside_the_fullest(context) {
+            self.brim = Some(context.counters.tally.grown().wrapping_add(room));
         }
     }
 
@@ -188,6 +190,8 @@ impl Eviction {
                 let barren = self.seen.entries;
                 self.look_afresh();
                 self.is_barren = barren;
+                // What grows where no room is short is not owed later.
+                self.brim.take_if(|_| !barren);
                 self.again = Some(context.now.moment + REST);
                 break;
             }
@@ -216,6 +220,16 @@ impl Eviction {
 /// Bytes that have come since the count was at `brim`.
 fn above(grown: usize, brim: usize) -> usize {
     usize::try_from(grown.wrapping_sub(brim).cast_signed()).unwrap_or(0)
+}
+
+/// Bytes by which slots led here may grow while the fullest of the others has room again: half of
+/// their part of that, since what it has told is a moment old.
+fn room_beside_the_fullest(context: &Context) -> Option<usize> {
+    let percent = *context.members.full.values().max()? as usize;
+    let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
+    let there = tally.bytes() * (RELIEVED_PERCENT as usize).checked_sub(percent)? / percent;
+    let here = mark(context).checked_sub(tally.bytes())?;
+    Some(there.min(here) * tally.leads().len() / held.max(1) / 2)
 }
 
 /// Whether slots led here have a quarter more entries than the average of all that are held. Their
