@@ -3,16 +3,21 @@
 //! Twenty clients that each send a value of 64 MiB need twenty times the room for it, though most
 //! of it is empty yet. mimalloc would give them memory that was used before and that the system
 //! still counts: 1.2 GiB more than is needed. A new mapping takes what is written into it, and
-//! gives it back at once.
+//! gives it back within a moment.
 #![expect(unsafe_code, reason = "whoever hands out memory speaks of places and lengths")]
+
+mod spares;
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_void;
 use std::ptr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mimalloc::MiMalloc;
 use rustix::mm::{Advice, MapFlags, MremapFlags, ProtFlags};
 use rustix::mm::{madvise, mmap_anonymous, mremap, munmap};
+
+use spares::{Mapping, Spares};
 
 /// Bytes from which on memory is mapped on its own: with four huge pages it fills and empties
 /// faster than in small ones. 64 MiB take 22 ms in place of 74.
@@ -53,6 +58,20 @@ pub fn give_back() {
     mi_collect(true);
 }
 
+/// Gives those spare mappings back that nobody has wanted. To be called several times a second.
+pub fn age_spares() {
+    let old = spares().age();
+    for Mapping { address, bytes } in old.into_iter().flatten() {
+        // SAFETY: a spare is a mapping of that length, and whoever takes it out has it alone.
+        unsafe { unmap(ptr::with_exposed_provenance_mut(address), bytes) };
+    }
+}
+
+fn spares() -> MutexGuard<'static, Spares> {
+    static SPARES: Mutex<Spares> = Mutex::new(Spares::NONE);
+    SPARES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Whether a piece of memory keeps others from being used: few pieces are left around it, and new
 /// ones of its size go elsewhere.
 pub fn is_sparse(start: *const u8) -> bool {
@@ -69,6 +88,20 @@ fn is_mapped(bytes: usize, layout: Layout) -> bool {
 /// Bytes of the mapping for so many.
 fn mapped_bytes(bytes: usize) -> usize {
     bytes.next_multiple_of(PAGE_BYTES_MAX)
+}
+
+/// A spare mapping with whatever it holds, cut to what [`map`] would give; else a new one.
+#[cold]
+fn reuse_or_map(bytes: usize) -> *mut u8 {
+    let bytes = mapped_bytes(bytes);
+    let spare = spares().take(bytes);
+    let Some(spare) = spare else { return map(bytes) };
+    let start = ptr::with_exposed_provenance_mut::<c_void>(spare.address);
+    if spare.bytes > bytes {
+        // SAFETY: what lies behind the bytes asked for begins at a page, and is nobody's.
+        unsafe { unmap(start.byte_add(bytes), spare.bytes - bytes) };
+    }
+    start.cast()
 }
 
 /// New memory, all zeroes; null if the system has none.
@@ -99,7 +132,7 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if is_mapped(layout.size(), layout) {
-            return map(layout.size());
+            return reuse_or_map(layout.size());
         }
         // SAFETY: the caller's promise is just what is asked for.
         unsafe { MiMalloc.alloc(layout) }
@@ -118,7 +151,7 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
         if is_mapped(layout.size(), layout) {
             // SAFETY: it came from `map` with the same layout, and the caller is done with it.
-            unsafe { unmap(start.cast(), layout.size()) }
+            unsafe { keep_or_unmap(start.cast(), layout.size()) }
         } else {
             // SAFETY: as above; it came from there, with the same layout.
             unsafe { MiMalloc.dealloc(start, layout) }
@@ -156,6 +189,20 @@ impl Allocator {
             }
         }
         new
+    }
+}
+
+/// Keeps a mapping as a spare, or gives it back.
+///
+/// # Safety
+///
+/// As for [`unmap`].
+#[cold]
+unsafe fn keep_or_unmap(start: *mut c_void, bytes: usize) {
+    let mapping = Mapping { address: start.expose_provenance(), bytes: mapped_bytes(bytes) };
+    if !spares().keep(mapping) {
+        // SAFETY: the caller's promise is just what is asked for.
+        unsafe { unmap(start, bytes) };
     }
 }
 
@@ -267,24 +314,25 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+            #![proptest_config(ProptestConfig::with_cases(32))]
 
-        /// Whatever happens to others, each piece holds what was written into it.
-        #[test]
-        fn pieces_of_all_lengths_keep_what_they_hold(
-            steps in prop::collection::vec((0_usize..4, bytes(), 1_u8.., 0_u8..4), 1..30),
-        ) {
-            let mut pieces: [Option<Piece>; 4] = [const { None }; 4];
-            for (place, bytes, fill, kind) in steps {
-                match (&mut pieces[place], kind) {
-                    (Some(piece), 0 | 1) => piece.resize(bytes),
-                    (Some(_), 2) => pieces[place] = None,
-                    (piece, _) => *piece = Some(Piece::new(bytes, fill, kind == 3)),
-                }
-                for piece in pieces.iter().flatten() {
-                    piece.check();
+            /// Whatever happens to others, each piece holds what was written into it.
+            #[test]
+            fn pieces_of_all_lengths_keep_what_they_hold(
+                steps in prop::collection::vec((0_usize..4, bytes(), 1_u8.., 0_u8..4), 1..30),
+            ) {
+                let mut pieces: [Option<Piece>; 4] = [const { None }; 4];
+                for (place, bytes, fill, kind) in steps {
+                    match (&mut pieces[place], kind) {
+                        (Some(piece), 0 | 1) => piece.resize(bytes),
+                        (Some(_), 2) => pieces[place] = None,
+                        (piece, _) => *piece = Some(Piece::new(bytes, fill, kind == 3)),
+                    }
+                    age_spares();
+    for piece in pieces.iter().flatten() {
+                        piece.check();
+                    }
                 }
             }
         }
-    }
 }

@@ -246,6 +246,7 @@ impl Reactor {
         }
         self.looked = now;
         self.pinning.look(now);
+        crate::allocator::age_spares();
         let sum = |field: fn(&Shared) -> u64| self.shared.iter().map(field).sum();
         let observed = Observed {
             unrouted: sum(|shared| shared.slots_unrouted.get()),

@@ -1,0 +1,65 @@
+//! Mappings that were freed a moment ago.
+//!
+//! Where long values come one after the other, a quarter of the processor would go into the system
+//! filling new mappings with zeroes. Nothing here allocates: the allocator calls it.
+
+/// Bytes of all spares at most, and how many they can be with that.
+const BYTES_MAX: usize = 64 << 20;
+const SPARES_MAX: usize = BYTES_MAX / super::MAPPED_BYTES_MIN;
+/// Calls of [`Spares::age`] that one stays for.
+const AGE_MAX: u8 = 5;
+
+/// Memory that is mapped, and nobody's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Mapping {
+    pub(super) address: usize,
+    pub(super) bytes: usize,
+}
+
+/// Mappings, each with its age.
+#[derive(Debug)]
+pub(super) struct Spares([Option<(Mapping, u8)>; SPARES_MAX]);
+
+impl Spares {
+    pub(super) const NONE: Self = Self([None; SPARES_MAX]);
+
+    /// Takes one in. Returns whether there was room.
+    pub(super) fn keep(&mut self, mapping: Mapping) -> bool {
+        let kept: usize = self.0.iter().flatten().map(|(spare, _)| spare.bytes).sum();
+        let fits = kept + mapping.bytes <= BYTES_MAX;
+        let Some(free) = self.0.iter_mut().find(|place| fits && place.is_none()) else {
+            return false;
+        };
+        *free = Some((mapping, 0));
+        true
+    }
+
+    /// Takes out the shortest one that has so many bytes.
+    pub(super) fn take(&mut self, bytes: usize) -> Option<Mapping> {
+        let length = |place: &&mut Option<(Mapping, u8)>| place.map(|(spare, _)| spare.bytes);
+        let best =
+            self.0.iter_mut().filter(|place| length(place) >= Some(bytes)).min_by_key(length);
+        best?.take().map(|(spare, _)| spare)
+    }
+
+    /// Makes all older, and takes out those that are too old.
+    pub(super) fn age(&mut self) -> [Option<Mapping>; SPARES_MAX] {
+        self.0.iter_mut().flatten().for_each(|(_, age)| *age += 1);
+        self.0.each_mut().map(|place| Some(place.take_if(|(_, age)| *age > AGE_MAX)?.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spares_are_few_and_each_leaves_once() {
+        let (mut spares, of) = (Spares::NONE, |mib| Mapping { address: mib, bytes: mib << 20 });
+        assert_eq!([30, 10, 20, 8].map(|mib| spares.keep(of(mib))), [true, true, true, false]);
+        assert_eq!([11; 3].map(|mib| spares.take(mib << 20)), [Some(of(20)), Some(of(30)), None]);
+        assert_eq!((0..AGE_MAX).flat_map(|_| spares.age()).flatten().count(), 0);
+        assert!(spares.age().into_iter().flatten().eq([of(10)]));
+        assert_eq!(spares.take(1), None);
+    }
+}
