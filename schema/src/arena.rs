@@ -14,25 +14,44 @@ const PIECE_BYTES_MAX: usize = 1 << 10;
 
 /// Memory for short pieces, used again once nobody holds any of those in it.
 #[derive(Debug, Default)]
-pub struct Arena(BytesMut);
+pub struct Arena {
+    chunk: BytesMut,
+    /// Where the next pieces lie, if that may be held on to: one that is nearly all of it is.
+    pub source: Option<Bytes>,
+}
 
 impl Arena {
     /// A copy of `piece`, for whoever wants to hold it.
     pub fn keep(&mut self, piece: &[u8]) -> Bytes {
         if piece.len() > PIECE_BYTES_MAX {
-            return Bytes::copy_from_slice(piece);
+            return self.share(piece).unwrap_or_else(|| Bytes::copy_from_slice(piece));
         }
-        if self.0.capacity() < piece.len() {
-            self.0.reserve(CHUNK_BYTES);
+        if self.chunk.capacity() < piece.len() {
+            self.chunk.reserve(CHUNK_BYTES);
         }
-        self.0.extend_from_slice(piece);
-        self.0.split().freeze()
+        self.chunk.extend_from_slice(piece);
+        self.chunk.split().freeze()
+    }
+
+    fn share(&self, piece: &[u8]) -> Option<Bytes> {
+        let source = self.source.as_ref()?;
+        let lies_there = source.as_ptr_range().contains(&piece.as_ptr());
+        (lies_there && source.len() <= piece.len() + piece.len() / 16)
+            .then(|| source.slice_ref(piece))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_what_is_nearly_all_of_the_source_is_not_copied() {
+        let (source, other) = (Bytes::from(vec![1; 9000]), vec![2; 9000]);
+        let mut arena = Arena { source: Some(source.clone()), ..Arena::default() };
+        let is_shared = |piece: &[u8]| arena.keep(piece).as_ptr() == piece.as_ptr();
+        assert_eq!([&source[100..], &source[2000..], &other].map(is_shared), [true, false, false]);
+    }
 
     #[test]
     fn pieces_stay_as_they_were_and_memory_is_used_again() {

@@ -59,12 +59,17 @@ impl Inbound<'_> {
             {
                 return Err(format!("{bytes} bytes are no hello, nor an answer to one"));
             }
-            let Some(frame) = inbox.unread().get(..bytes) else {
+            if inbox.len() < bytes {
                 inbox.expect_frame(bytes);
                 break;
-            };
-            self.read_frame(key, frame)?;
+            }
+            self.arrivals.records.source = inbox.is_long().then(|| inbox.lend()).flatten();
+            let read = self.read_frame(key, &inbox.unread()[..bytes]);
             inbox.consume(bytes);
+            if self.arrivals.records.source.take().is_some() {
+                inbox.take_back();
+            }
+            read?;
         }
         Ok(())
     }
