@@ -35,7 +35,7 @@ pub enum DiskError {
     #[error("belongs to the node {0}: leave --name out, or name another directory")]
     OtherNode(String),
     /// The node stops, and its last changes could not be written.
-    #[error("the last writes are lost: {0}")]
+    #[error("writes are lost: {0}")]
     Unsaved(io::Error),
     /// Something lies where a copy is to go.
     #[error("is not empty: name a new directory")]

@@ -34,6 +34,8 @@ pub(crate) struct Folder {
     /// Held by whoever writes.
     lock: Option<File>,
     files: BTreeMap<String, Arc<File>>,
+    /// An open file whose name was found to be that of another one, for as long as that is so.
+    ousted: Option<(String, Arc<File>)>,
     syncer: Option<Syncer>,
 }
 
@@ -47,7 +49,13 @@ struct Syncer {
 impl Folder {
     /// One that is only read, and may be in use.
     pub(crate) fn to_read(path: &Path) -> Self {
-        Self { path: path.to_owned(), lock: None, files: BTreeMap::new(), syncer: None }
+        Self {
+            path: path.to_owned(),
+            lock: None,
+            files: BTreeMap::new(),
+            ousted: None,
+            syncer: None,
+        }
     }
 
     /// Makes the directory if there is none, and takes it for this process alone.
@@ -74,26 +82,29 @@ impl Folder {
         CAVEATS.iter().find(|(magic, _)| *magic == kind).map(|(_, caveat)| *caveat)
     }
 
-    /// Takes the lock anew if it was deleted. Fails if there is another one: then the files are
-    /// those of another node, or of a backup.
+    /// Fails while other files stand in the place of this process's: they may be another node's, or
+    /// a backup. Takes the lock anew if it was deleted.
     fn keep_lock(&mut self) -> io::Result<()> {
-        let Some(held) = &self.lock else { return Ok(()) };
-        let (held, path) = (held.metadata()?, self.path.join("lock"));
-        match path.metadata() {
-            Ok(found) if (found.dev(), found.ino()) == (held.dev(), held.ino()) => Ok(()),
-            Ok(_) => Err(io::Error::other("another directory has taken the place of this node's")),
-            Err(_) => {
-                let file = options(true).create_new(true).open(path)?;
-                file.try_lock()?;
-                self.lock = Some(signed(file));
-                Ok(())
-            }
+        let Some(lock) = &self.lock else { return Ok(()) };
+        let mut open = self.ousted.take().into_iter().chain(self.files.clone());
+        self.ousted = open.find(|(name, file)| is_ousted(file, &self.path.join(name)));
+        let path = self.path.join("lock");
+        if self.ousted.is_some() || is_ousted(lock, &path) {
+            return Err(io::Error::other("other files have taken the place of this node's"));
         }
+        if !path.exists() {
+            let file = options(true).create_new(true).open(path)?;
+            file.try_lock()?;
+            self.lock = Some(signed(file));
+        }
+        Ok(())
     }
 
     fn file(&mut self, name: &str, create: bool) -> io::Result<&Arc<File>> {
         if !self.files.contains_key(name) {
-            self.keep_lock()?;
+            if create {
+                self.keep_lock()?;
+            }
             let file = options(self.lock.is_some()).create(create).open(self.path.join(name));
             let file =
                 file.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
@@ -192,6 +203,12 @@ fn sync(file: &File) -> io::Result<()> {
         fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
     }
     Ok(())
+}
+
+/// Whether there is another file than this one at `path`.
+fn is_ousted(file: &File, path: &Path) -> bool {
+    let both = file.metadata().ok().zip(path.metadata().ok());
+    both.is_some_and(|(held, found)| (held.dev(), held.ino()) != (found.dev(), found.ino()))
 }
 
 /// Writes the id of this process into a lock: a courtesy, for which a full disk may have no room.

@@ -264,7 +264,7 @@ impl Keeper {
                 report.free_bytes
             ),
             (None, Some(_)) if report.lacks_segments => {
-                log::error!("segments were deleted: writes are refused until the log is rewritten");
+                log::error!("segments were deleted: do not stop the node until it takes writes");
             }
             (Some(_), None) => log::info!("the disk takes writes again"),
             _ => {}

@@ -184,6 +184,22 @@ fn files_that_are_deleted_under_a_node_are_written_again() {
     }
 }
 
+#[test]
+fn a_file_that_is_replaced_under_a_node_stops_writes_and_is_left_as_it_is() {
+    let data = folder("disk-replaced").join("data");
+    let (segment, copy) = (data.join("0000000000000001.segment"), data.join("copy"));
+    let mut node = node_on(&data, "always");
+    let mut client = start(&mut node);
+    assert_eq!(client.call(&["SET", "k", "precious"]), Reply::ok());
+    fs::copy(&segment, &copy).unwrap();
+    fs::rename(copy, segment).unwrap();
+    until(LIMIT, "writes are refused", || {
+        client.call(&["INCR", "count"]).error().map(drop).ok_or("one is taken".to_owned())
+    });
+    node.kill();
+    assert_eq!(start(&mut node).call(&["GET", "k"]), Reply::bulk(b"precious"));
+}
+
 /// A small file system, for as long as this is kept. Only root can make one.
 struct SmallDisk(PathBuf);
 
