@@ -314,25 +314,25 @@ mod tests {
     }
 
     proptest! {
-            #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(ProptestConfig::with_cases(32))]
 
-            /// Whatever happens to others, each piece holds what was written into it.
-            #[test]
-            fn pieces_of_all_lengths_keep_what_they_hold(
-                steps in prop::collection::vec((0_usize..4, bytes(), 1_u8.., 0_u8..4), 1..30),
-            ) {
-                let mut pieces: [Option<Piece>; 4] = [const { None }; 4];
-                for (place, bytes, fill, kind) in steps {
-                    match (&mut pieces[place], kind) {
-                        (Some(piece), 0 | 1) => piece.resize(bytes),
-                        (Some(_), 2) => pieces[place] = None,
-                        (piece, _) => *piece = Some(Piece::new(bytes, fill, kind == 3)),
-                    }
-                    age_spares();
-    for piece in pieces.iter().flatten() {
-                        piece.check();
-                    }
+        /// Whatever happens to others, each piece holds what was written into it.
+        #[test]
+        fn pieces_of_all_lengths_keep_what_they_hold(
+            steps in prop::collection::vec((0_usize..4, bytes(), 1_u8.., 0_u8..4), 1..30),
+        ) {
+            let mut pieces: [Option<Piece>; 4] = [const { None }; 4];
+            for (place, bytes, fill, kind) in steps {
+                match (&mut pieces[place], kind) {
+                    (Some(piece), 0 | 1) => piece.resize(bytes),
+                    (Some(_), 2) => pieces[place] = None,
+                    (piece, _) => *piece = Some(Piece::new(bytes, fill, kind == 3)),
+                }
+                age_spares();
+                for piece in pieces.iter().flatten() {
+                    piece.check();
                 }
             }
         }
+    }
 }

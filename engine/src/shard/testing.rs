@@ -165,3 +165,12 @@ pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> Work<'a
 pub(super) fn serve(shard: &mut Shard, address: Address, work: &Work<'_>) {
     shard.slots.serve(&mut shard.around, work, Asker { shard: 0, address });
 }
+
+/// What a client that types this is answered in one turn.
+pub(crate) fn say(shard: &mut Shard, client: StreamKey, line: &str) -> String {
+    shard.received(client, format!("{line}\r\n").as_bytes());
+    shard.turn();
+    let said = String::from_utf8_lossy(shard.output(client)).into_owned();
+    shard.sent(client, said.len());
+    said
+}

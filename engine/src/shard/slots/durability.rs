@@ -147,8 +147,8 @@ mod tests {
     use crate::command::{find, find_internal};
     use crate::disk::DiskSettings;
     use crate::disk::message::DiskNews;
-    use crate::shard::testing::{alone, connect};
-    use crate::shard::{Control, Shard, StreamKey};
+    use crate::shard::testing::{alone, connect, say};
+    use crate::shard::{Control, Shard};
 
     /// One whose writes wait once a megabyte is not on disk.
     fn shard(sync: SyncPolicy) -> Shard {
@@ -164,14 +164,6 @@ mod tests {
         let blocks = std::iter::from_fn(|| shard.take_block(true)).count();
         shard.hear_disk(DiskNews { synced: u64::MAX, rewrites: 0, trouble });
         blocks
-    }
-
-    fn say(shard: &mut Shard, client: StreamKey, lines: &str) -> String {
-        shard.received(client, format!("{lines}\n").as_bytes());
-        shard.turn();
-        let said = String::from_utf8_lossy(shard.output(client)).into_owned();
-        shard.sent(client, said.len());
-        said
     }
 
     #[test]

@@ -203,23 +203,14 @@ mod tests {
 
     use crate::shard::context::settings::Setting;
     use crate::shard::mesh::work::Address;
-    use crate::shard::stream::StreamKey;
     use crate::shard::testing::{
-        Said, configure, connect, exchange, leader, pair, said_on_link, serve, work,
+        Said, configure, connect, exchange, leader, pair, said_on_link, say, serve, work,
     };
     use crate::shard::{Shard, task};
 
     const REFUSED: &str = "-OOM command not allowed when used memory > 'maxmemory'. Raise that, \
                            or have keys evicted: CONFIG SET maxmemory-policy allkeys-lru, on \
                            every node\r\n";
-
-    fn say(shard: &mut Shard, client: StreamKey, line: &str) -> String {
-        shard.received(client, format!("{line}\r\n").as_bytes());
-        shard.turn();
-        let said = String::from_utf8_lossy(shard.output(client)).into_owned();
-        shard.sent(client, said.len());
-        said
-    }
 
     #[test]
     fn of_a_transaction_that_finds_no_memory_nothing_is_done() {
