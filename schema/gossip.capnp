@@ -58,6 +58,14 @@ struct Report {
   keys @10 :UInt64;
   memory @11 :UInt64;      # bytes
   memoryMax @12 :UInt64;   # bytes; 0: no limit
+  evicts @13 :Bool;        # at that limit it makes room, and refuses no write
+  loading @14 :Bool;       # it reads its log
+  diskTrouble @15 :UInt8;  # 0: none, 1: late, 2: full, 3: failing
+  measured @16 :Bool;      # it tells the four below, each of the last second
+  commandsPerSecond @17 :UInt32;
+  p50Micros @18 :UInt32;
+  p99Micros @19 :UInt32;
+  connections @20 :UInt32;
 }
 
 struct Support {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use clap::error::ErrorKind;
 use piccolo_engine::allocator::Allocator;
-use piccolo_engine::cli::{self, Cli, CliError, Command, dev};
+use piccolo_engine::cli::{self, Cli, CliError, Command, dev, terminal};
 use piccolo_engine::config::{Config, ServeFlags, Settings};
 use piccolo_program::exit::{USAGE, fail, one_line, say};
 use piccolo_program::logger;
@@ -37,7 +37,12 @@ fn main() -> ExitCode {
     done(match cli.command {
         Command::Serve(flags) => return serve(*flags, &mut out),
         Command::Dev(flags) => return dev(flags, &mut out),
-        Command::Status(flags) => cli::status::run(&flags, &mut out),
+        Command::Status(flags) => match cli::status::run(&flags, terminal::is_coloured(), &mut out)
+        {
+            Ok(code) => return ExitCode::from(code),
+            Err(error) => Err(error),
+        },
+        Command::Top(flags) => cli::top::run(&flags, terminal::is_capable(), &mut out),
         Command::Backup(flags) => cli::backup::run(&flags, &mut out),
         Command::Moves(flags) => cli::moves::run(&flags, &mut out),
         Command::Recover(flags) => cli::recover::run(&flags, &mut out),

@@ -52,6 +52,6 @@ pub use heartbeat::{Answer, Beat, Question};
 pub use member::{Member, State, TextFault, check_name, check_zone};
 pub use reject::{Malformed, Reject};
 pub use removal::RemoveError;
-pub use report::Report;
+pub use report::{Load, Report};
 pub use seal::{KeyFault, Keys, SEAL_BYTES, SealFault};
 pub use stats::{ProbeTimes, Stats};

@@ -33,6 +33,27 @@ pub struct Report {
     pub memory: u64,
     /// Bytes that they may take; 0 for no limit.
     pub memory_max: u64,
+    /// Whether it makes room at that limit, and refuses no write.
+    pub evicts: bool,
+    /// Whether it reads its log.
+    pub loading: bool,
+    /// What is wrong with its disk: 0 nothing, 1 late, 2 full, 3 failing.
+    pub disk_trouble: u8,
+    /// None from a version that does not tell it.
+    pub load: Option<Load>,
+}
+
+/// What clients asked of a node in the last second.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Load {
+    /// Commands taken in.
+    pub commands_per_second: u32,
+    /// Time in which half of them were answered; 0 if there were none.
+    pub p50_micros: u32,
+    /// Time in which 99 % were.
+    pub p99_micros: u32,
+    /// Connections that are open.
+    pub connections: u32,
 }
 
 impl Report {
@@ -55,6 +76,16 @@ impl Report {
         to.set_keys(self.keys);
         to.set_memory(self.memory);
         to.set_memory_max(self.memory_max);
+        to.set_evicts(self.evicts);
+        to.set_loading(self.loading);
+        to.set_disk_trouble(self.disk_trouble);
+        if let Some(load) = self.load {
+            to.set_measured(true);
+            to.set_commands_per_second(load.commands_per_second);
+            to.set_p50_micros(load.p50_micros);
+            to.set_p99_micros(load.p99_micros);
+            to.set_connections(load.connections);
+        }
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
@@ -72,13 +103,22 @@ impl Report {
             keys: from.get_keys(),
             memory: from.get_memory(),
             memory_max: from.get_memory_max(),
+            evicts: from.get_evicts(),
+            loading: from.get_loading(),
+            disk_trouble: from.get_disk_trouble(),
+            load: from.get_measured().then(|| Load {
+                commands_per_second: from.get_commands_per_second(),
+                p50_micros: from.get_p50_micros(),
+                p99_micros: from.get_p99_micros(),
+                connections: from.get_connections(),
+            }),
         }
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::Report;
+    use super::{Load, Report};
 
     /// One in which every number is as long as can be.
     pub(crate) fn full_report() -> Report {
@@ -96,6 +136,15 @@ pub(crate) mod tests {
             keys: u64::MAX,
             memory: u64::MAX,
             memory_max: u64::MAX,
+            evicts: true,
+            loading: true,
+            disk_trouble: u8::MAX,
+            load: Some(Load {
+                commands_per_second: u32::MAX,
+                p50_micros: u32::MAX - 1,
+                p99_micros: u32::MAX - 2,
+                connections: u32::MAX - 3,
+            }),
         }
     }
 }

@@ -27,7 +27,7 @@ use super::metrics::Metrics;
 use super::reply::{Reply, last_words};
 use super::requests::Requests;
 use super::routes;
-use super::status::View;
+use super::view::View;
 use crate::seldom::Seldom;
 
 /// Bytes of a request's head at most. Room for a key of 10 KiB of which every byte is escaped.
@@ -143,7 +143,7 @@ impl Context {
     }
 
     fn answer(&self, request: &Request<Incoming>) -> Reply {
-        routes::answer(request, &self.view.status(), &self.requests, &self.metrics)
+        routes::answer(request, &self.view, &self.requests, &self.metrics)
     }
 
     async fn serve(self, stream: TcpStream) {

@@ -7,11 +7,13 @@
 //! * [`requests`]: what is asked of the reactor.
 //! * [`routes`]: which path answers what; no I/O.
 //! * [`health`]: how the cluster is as a whole.
+//! * [`verdict`]: whether that is OK, and what to do if not.
 //! * [`recovery`]: what is lost if the dead are given up.
 //! * [`metrics`]: what Prometheus scrapes.
 //! * [`reply`]: JSON answers and problems.
 
 mod discovery;
+mod events;
 pub mod health;
 mod host;
 mod idle;
@@ -24,12 +26,15 @@ pub mod reply;
 pub mod requests;
 pub mod routes;
 pub mod status;
+pub mod verdict;
+mod view;
 
 pub use limits::Limits;
 pub use listener::{AdminHandle, start, start_with};
 pub use metrics::Metrics;
 pub use requests::{AdminRequest, Requests};
-pub use status::{Status, View};
+pub use status::Status;
+pub use view::View;
 
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,8 @@ use super::recovery::RecoveryReply;
 use super::reply::{Reply, busy, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
 use super::status::{MemberState, RangeStatus, Status};
+use super::verdict::Verdict;
+use super::view::View;
 use super::{discovery, host, recovery};
 
 /// Bytes of a request's body at most. No path takes one; this much is let pass unread.
@@ -46,20 +48,21 @@ pub struct LocateReply {
 /// Answers one request.
 pub fn answer(
     request: &Request<impl Body>,
-    status: &Status,
+    view: &View,
     requests: &Requests,
     metrics: &Metrics,
 ) -> Reply {
     if request.body().size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX) {
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "no path here takes a body: send none");
     }
+    let status = &view.status();
     if let Some(refusal) = host::refusal(request, &status.members) {
         return refusal;
     }
     if let Some(reply) = change(request, status, requests) {
         return reply;
     }
-    let Some(reply) = show(request.uri().path(), request.uri().query(), status, metrics) else {
+    let Some(reply) = show(request.uri().path(), request.uri().query(), view, metrics) else {
         let detail = format!("no such path: {}", request.uri().path());
         return problem(StatusCode::NOT_FOUND, &detail);
     };
@@ -98,14 +101,16 @@ fn change(request: &Request<impl Body>, status: &Status, requests: &Requests) ->
 }
 
 /// Answers what only looks.
-fn show(path: &str, query: Option<&str>, status: &Status, metrics: &Metrics) -> Option<Reply> {
-    let ok = StatusCode::OK;
+fn show(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) -> Option<Reply> {
+    let (ok, status) = (StatusCode::OK, &view.status());
     Some(match path {
         "/livez" => json(ok, &json!({ "live": true })),
         "/readyz" => ready(status),
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => json(ok, &ClusterReply::of(status)),
+        "/v1/cluster/events" => json(ok, &view.events()),
+        "/v1/cluster/health" => json(ok, &Verdict::of(&ClusterReply::of(status), &status.members)),
         "/v1/cluster/members" => json(ok, &status.members),
         "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),
         "/v1/cluster/recovery" => json(ok, &RecoveryReply::of(status)),
@@ -117,6 +122,7 @@ fn show(path: &str, query: Option<&str>, status: &Status, metrics: &Metrics) -> 
         "/v1/cluster/ring/locate" => locate(query, status),
         "/v1/cluster/slots" => json(ok, &status.slots),
         "/v1/node" => node(status),
+        "/v1/node/slowlog" => json(ok, &metrics.slowlog()),
         _ => return None,
     })
 }

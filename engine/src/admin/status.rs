@@ -1,34 +1,7 @@
 //! What a node shows of itself and of its cluster.
 
-use std::sync::{Arc, PoisonError, RwLock};
-
+use piccolo_gossip::Load;
 use serde::{Deserialize, Serialize};
-
-/// What the admin listener shows: written by the reactor, read by the listener.
-///
-/// A new status replaces the old one as a whole, so that a reader holds up nobody and never sees
-/// half of each.
-#[derive(Debug)]
-pub struct View(RwLock<Arc<Status>>);
-
-impl View {
-    /// A view that shows `status` until the next one is published.
-    pub fn new(status: Status) -> Self {
-        Self(RwLock::new(Arc::new(status)))
-    }
-
-    /// Shows `status` from now on.
-    pub fn publish(&self, status: Status) {
-        let status = Arc::new(status);
-        // The lock guards one pointer, which is whole even if a holder panicked.
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = status;
-    }
-
-    /// What is shown now.
-    pub fn status(&self) -> Arc<Status> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 /// One node, and the cluster as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +81,18 @@ pub enum DiskState {
     Full,
     /// Writes are refused since it fails.
     Failing,
+}
+
+impl DiskState {
+    /// By its number in metrics and heartbeats.
+    pub fn of(number: u64) -> Self {
+        match number {
+            0 => Self::Well,
+            1 => Self::Late,
+            2 => Self::Full,
+            _ => Self::Failing,
+        }
+    }
 }
 
 /// What the reactor has counted since the node started.
@@ -217,6 +202,35 @@ pub struct NodeHealth {
     pub memory_used_bytes: u64,
     /// Bytes that they may take; 0 for no limit.
     pub memory_limit_bytes: u64,
+    /// Whether it makes room at that limit, and refuses no write.
+    #[serde(default)]
+    pub evicts: bool,
+    /// Whether it reads its log.
+    #[serde(default)]
+    pub loading: bool,
+    /// What is wrong with its disk.
+    pub disk_trouble: Option<DiskState>,
+    /// None from a version that does not tell it.
+    pub load: Option<NodeLoad>,
+}
+
+/// What clients asked of a node in the last second.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLoad {
+    /// Commands taken in, wherever they were executed.
+    pub commands_per_second: u32,
+    /// Median of the time to their answers; 0 if there were none.
+    pub p50_micros: u32,
+    /// Its 99th percentile.
+    pub p99_micros: u32,
+    /// Open connections of clients.
+    pub connections: u32,
+}
+
+impl From<Load> for NodeLoad {
+    fn from(Load { commands_per_second, p50_micros, p99_micros, connections }: Load) -> Self {
+        Self { commands_per_second, p50_micros, p99_micros, connections }
+    }
 }
 
 /// How far moves of slots are.
@@ -260,8 +274,7 @@ pub struct MemberStatus {
     pub client: String,
     /// Address for clients of Redis Cluster.
     pub cluster_client: String,
-    /// Address of its admin listener, which only its own machine can reach. Also what service
-    /// discovery names.
+    /// Address of its admin listener. Also what service discovery names.
     pub admin: String,
     /// Zone; empty if it has none.
     pub zone: String,

@@ -45,7 +45,7 @@ fn health(name: &str, slots_left: u32) -> NodeHealth {
     }
 }
 
-fn status() -> Status {
+pub(super) fn status() -> Status {
     let owned = |first, last, owner: &str| RangeStatus { first, last, owners: vec![owner.into()] };
     let led = |first, last, leader: Option<&str>| SlotRangeStatus {
         first,

@@ -3,6 +3,7 @@
 //! * [`dev`]: a cluster on this machine, to try.
 //! * [`members`], [`ring`], [`locate`]: ask a running node, over its admin listener.
 //! * [`status`], [`moves`]: whether all is well, and how far moves are; have them wait.
+//! * [`top`]: the load of each node, live.
 //! * [`leave`], [`remove`], [`recover`]: make it hand over and go; give up one that is dead, or all
 //!   of them after a lost majority.
 //! * [`http`]: the few lines of HTTP that this takes.
@@ -23,7 +24,10 @@ pub mod recover;
 pub mod remove;
 pub mod ring;
 pub mod status;
+mod survey;
 mod table;
+pub mod terminal;
+pub mod top;
 mod units;
 
 use std::ffi::OsStr;
@@ -54,8 +58,10 @@ pub enum Command {
     Serve(Box<ServeFlags>),
     /// Run a cluster on this machine, to try things out
     Dev(dev::DevFlags),
-    /// Say whether all is well, and what to do if not
-    Status(AskFlags),
+    /// Say OK, DEGRADED or DOWN, and what to do first
+    Status(status::StatusFlags),
+    /// Watch operations a second, latency, memory and connections of each node
+    Top(top::TopFlags),
     /// List the members of the cluster
     Members(AskFlags),
     /// Draw the ring: who should own which slots, and who does

@@ -3,7 +3,7 @@
 mod picture;
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::error::CliError;
 use super::table::Table;
-use super::{AskFlags, Output, http, write_json};
+use super::{AskFlags, Output, http, terminal, write_json};
 use crate::admin::routes::RingReply;
 use crate::admin::status::{MemberState, MemberStatus, SlotRangeStatus, Status};
 
@@ -60,11 +60,8 @@ pub fn run(flags: &AskFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let view = RingView { nodes: shares(&ring, &slots, &members, keys), ring, slots };
     match flags.output {
         Output::Json => write_json(out, &view),
-        Output::Table => {
-            let terminal = std::io::stdout().is_terminal();
-            let coloured = terminal && std::env::var_os("NO_COLOR").is_none();
-            draw(&view, columns(terminal), coloured, out).map_err(CliError::Output)
-        }
+        Output::Table => draw(&view, columns(terminal::is_capable()), terminal::is_coloured(), out)
+            .map_err(CliError::Output),
     }
 }
 

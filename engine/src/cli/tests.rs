@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use super::http::{self, percent_encoded};
 use super::*;
-use crate::admin::status::{MemberState, MemberStatus, RangeStatus, ShardStatus, SlotRangeStatus};
+use crate::admin::status::{
+    MemberState, MemberStatus, NodeHealth, RangeStatus, ShardStatus, SlotRangeStatus,
+};
 use crate::admin::{AdminHandle, AdminRequest, Metrics, Requests, Status, View, start};
 use crate::shard::Shared;
 
@@ -41,6 +43,19 @@ pub(super) fn status() -> Status {
         shards: vec![ShardStatus { slots_led: 3, ..ShardStatus::default() }],
         ..Status::default()
     }
+}
+
+/// Anna and Ben lead half of the slots each, and all is well.
+pub(super) fn healthy() -> Status {
+    let node = |name: &str| NodeHealth {
+        name: name.into(),
+        ready: true,
+        slots_led: 8192,
+        keys: 10,
+        memory_used_bytes: 3 << 20,
+        ..NodeHealth::default()
+    };
+    Status { ready: true, copies: 2, nodes: vec![node("anna"), node("ben")], ..status() }
 }
 
 /// A node's admin listener that shows `status` and does nothing else.

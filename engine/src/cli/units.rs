@@ -20,6 +20,15 @@ pub(super) fn time(seconds: u32) -> String {
     }
 }
 
+/// How long commands took; nothing if there were none.
+pub(super) fn latency(micros: u32) -> String {
+    match micros {
+        0 => String::new(),
+        1..1000 => format!("{micros} us"),
+        _ => format!("{:.1} ms", f64::from(micros) / 1e3),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -29,6 +29,7 @@ use super::strangers::Strangers;
 use crate::admin::status::ReactorCounts;
 use crate::admin::{Requests, View};
 use crate::config::Config;
+use crate::measures::load::LoadMeter;
 use crate::node::{Node, NodeAction, NodeConfig, Observed, Progress, Stop};
 use crate::seldom::Seldom;
 use crate::shard::{Control, Shared};
@@ -72,6 +73,7 @@ pub(super) struct Reactor {
     routes: RouteTable,
     counts: ReactorCounts,
     progress: Progress,
+    load: LoadMeter,
     accepted: u64,
     /// Those of them that are clients.
     clients_taken: u64,
@@ -155,6 +157,7 @@ impl Reactor {
             routes: RouteTable::new(),
             counts: ReactorCounts::default(),
             progress: Progress::default(),
+            load: LoadMeter::default(),
             accepted: 0,
             clients_taken: 0,
             clients_max: u64::from(config.clients_max),
@@ -258,7 +261,10 @@ impl Reactor {
         };
         self.node.observe(now, observed);
         let elsewhere = self.node.others_move();
-        self.node.report(status::report(&self.shared, elsewhere, &mut self.progress, now));
+        let mut report = status::report(&self.shared, elsewhere, &mut self.progress, now);
+        report.load = Some(self.load.look(now, &self.shared));
+        report.loading = self.wiring.log.as_ref().is_some_and(|log| !log.is_read());
+        self.node.report(report);
         let uptime = now.since(Moment(0)).as_secs();
         self.counts.gossip = self.node.gossip_stats();
         self.counts.supporters = self.node.supporters(now);

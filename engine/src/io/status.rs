@@ -91,6 +91,8 @@ pub(super) fn report(
         keys: sum(|shared| &shared.keys),
         memory: sum(|shared| &shared.bytes),
         memory_max: shared.first().map_or(0, |shared| shared.memory_bytes_max.get()),
+        evicts: sum(|shared| &shared.evicts) > 0,
+        disk_trouble: Shared::log_state(shared) as u8,
         ..Report::default()
     }
 }
@@ -112,6 +114,10 @@ fn health(name: String, report: &Report) -> NodeHealth {
         keys: report.keys,
         memory_used_bytes: report.memory,
         memory_limit_bytes: report.memory_max,
+        evicts: report.evicts,
+        loading: report.loading,
+        disk_trouble: (report.disk_trouble > 0).then(|| DiskState::of(report.disk_trouble.into())),
+        load: report.load.map(Into::into),
     }
 }
 
@@ -189,10 +195,9 @@ pub(super) fn add_disk(status: &mut Status, thread: &LogThread, shared: &[Shared
         status.not_ready_because =
             Some(format!("reading its log: {:.0} %", 100.0 * log.read_ratio()));
     }
-    let states = [DiskState::Well, DiskState::Late, DiskState::Full, DiskState::Failing];
     status.disk = Some(DiskStatus {
         directory: thread.path.display().to_string(),
-        state: states[Shared::log_state(shared) as usize],
+        state: DiskState::of(Shared::log_state(shared)),
         log_bytes: log.bytes.get(),
         free_bytes: log.free_bytes.get(),
     });

@@ -5,6 +5,7 @@ use super::disk::{JournalGauges, LogGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
 use super::pulse::Pulse;
+use super::slow::SharedSlowlog;
 use crate::keyspace::Lookups;
 use crate::store::tally::Tally;
 
@@ -168,6 +169,7 @@ pub struct Shared {
     /// Commands by name and result.
     pub calls: SharedCalls,
     pulse: Pulse,
+    pub(crate) slowlog: SharedSlowlog,
     pub(crate) log: LogGauges,
     pub(crate) journal: JournalGauges,
     /// How long commands took, by [`Path`].

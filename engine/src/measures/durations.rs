@@ -12,7 +12,7 @@ pub const BOUNDS_MICROSECONDS: [u64; 16] = [
 ];
 
 /// Buckets, the one without a bound included.
-const BUCKETS: usize = BOUNDS_MICROSECONDS.len() + 1;
+pub(super) const BUCKETS: usize = BOUNDS_MICROSECONDS.len() + 1;
 
 /// Which way a command went.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

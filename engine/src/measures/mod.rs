@@ -5,4 +5,6 @@ pub(crate) mod counters;
 pub(crate) mod disk;
 pub(crate) mod durations;
 pub(crate) mod gauge;
+pub(crate) mod load;
 pub(crate) mod pulse;
+pub(crate) mod slow;

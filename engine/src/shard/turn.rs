@@ -85,6 +85,8 @@ impl Shard {
             disk.publish(&around.context.published().journal);
         }
         around.context.tend_pulse();
+        let Context { slowlog, shared, index, .. } = &mut around.context;
+        slowlog.publish(&shared[usize::from(*index)].slowlog);
         around.context.published().publish_rest(&around.context.counters);
     }
 

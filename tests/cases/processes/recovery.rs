@@ -26,7 +26,7 @@ fn ask(cluster: &Cluster, at: usize, words: &[&str]) -> Command {
 fn the_last_of_three_goes_on_with_every_key() {
     let mut cluster = Cluster::start("recovery", 3, &[]);
     let well = run_well(&mut ask(&cluster, 1, &["status"]));
-    assert!(well.starts_with("all is well\n"), "{well}");
+    assert!(well.starts_with("OK: all is well\n"), "{well}");
     let mut client: Client = cluster.nodes[2].connect();
     for at in 0..KEYS {
         assert_eq!(client.call(&["SET", &format!("key:{at}"), &at.to_string()]), Reply::ok());

@@ -8,7 +8,8 @@ use prometheus::proto::MetricFamily;
 
 use super::families::Families;
 use crate::admin::health::MovesReply;
-use crate::admin::status::{MemberState, Status, View};
+use crate::admin::status::{MemberState, Status};
+use crate::admin::view::View;
 use crate::command;
 use crate::shard::{CallResult, Gauge, NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER, Path, Proto, Shared};
 

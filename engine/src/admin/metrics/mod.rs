@@ -12,38 +12,51 @@ mod process;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use hyper::StatusCode;
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
 use super::reply::{self, Reply};
-use super::status::View;
+use super::view::View;
+use crate::measures::slow::{SHOWN_MAX, SlowEntry};
 use crate::shard::Shared;
 use collector::NodeCollector;
 use process::ProcessCollector;
 
 /// The metrics of a node.
 #[derive(Debug)]
-pub struct Metrics(Registry);
+pub struct Metrics {
+    registry: Registry,
+    shared: Arc<[Shared]>,
+}
 
 impl Metrics {
     /// Of the node that publishes `view` and `shared`.
     pub fn new(view: Arc<View>, shared: Arc<[Shared]>) -> Self {
         let registry = Registry::new();
-        let node = NodeCollector::new(view, shared);
+        let node = NodeCollector::new(view, Arc::clone(&shared));
         let added = registry
             .register(Box::new(node))
             .and_then(|()| registry.register(Box::new(ProcessCollector::new())));
         if let Err(error) = added {
             unreachable!("names of families are valid and there once, which a test sees: {error}");
         }
-        Self(registry)
+        Self { registry, shared }
+    }
+
+    /// The slow log of all shards, the latest entry first.
+    pub(super) fn slowlog(&self) -> Vec<SlowEntry> {
+        let mut all: Vec<_> = self.shared.iter().flat_map(|of| of.slowlog.entries()).collect();
+        all.sort_by_key(|entry| Reverse(entry.unix_millis));
+        all.truncate(SHOWN_MAX);
+        all
     }
 
     /// Everything in the text format of Prometheus.
     pub(super) fn reply(&self) -> Reply {
-        match TextEncoder::new().encode_to_string(&self.0.gather()) {
+        match TextEncoder::new().encode_to_string(&self.registry.gather()) {
             Ok(text) => reply::text(TEXT_FORMAT, text),
             Err(error) => {
                 let detail = format!("the metrics cannot be written: {error}");

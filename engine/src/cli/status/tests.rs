@@ -1,31 +1,58 @@
 use super::*;
 use crate::admin::Status;
-use crate::admin::status::MovesHealth;
-use crate::cli::tests::{ask, node, shown, status};
+use crate::admin::status::{DiskState, MovesHealth};
+use crate::cli::tests::{ask, healthy, node};
 
-/// Anna and Ben lead half of the slots each, and all is well.
-fn healthy() -> Status {
-    let node = |name: &str| NodeHealth {
-        name: name.into(),
-        ready: true,
-        slots_led: 8192,
-        keys: 10,
-        memory_used_bytes: 3 << 20,
-        ..NodeHealth::default()
-    };
-    Status { ready: true, copies: 2, nodes: vec![node("anna"), node("ben")], ..status() }
+/// The exit code and the text.
+fn asked(status: Status, output: Output, check: bool, coloured: bool) -> (u8, String) {
+    let (address, _handle, _requests) = node(status);
+    let mut out = Vec::new();
+    let code = run(&StatusFlags { ask: ask(&address, output), check }, coloured, &mut out);
+    (code.unwrap(), String::from_utf8(out).unwrap())
 }
 
 fn told(status: Status) -> String {
-    let (address, _handle, _requests) = node(status);
-    shown(|out| run(&ask(&address, Output::Table), out))
+    let (code, text) = asked(status, Output::Table, false, false);
+    assert_eq!(code, 0, "without --check");
+    text
+}
+
+#[test]
+fn each_state_has_its_word_and_its_exit_code() {
+    let check = |change: fn(&mut Status), code, beginning: &str| {
+        let mut status = healthy();
+        change(&mut status);
+        let (got, text) = asked(status, Output::Table, true, false);
+        assert!(got == code && text.starts_with(beginning), "{got} {text}");
+    };
+    check(|s| s.moves_paused = true, 0, "OK: all is well\n* moves are paused");
+    check(|s| s.nodes[1].memory_limit_bytes = 3 << 20, 3, "DEGRADED: ben uses 100 %");
+    let cache =
+        |s: &mut Status| (s.nodes[1].memory_limit_bytes, s.nodes[1].evicts) = (3 << 20, true);
+    check(cache, 0, "OK: all is well\n\n");
+    let alone = |s: &mut Status| {
+        s.members.remove(0);
+        s.nodes[1].slots_short_of_copies = 16384;
+    };
+    check(alone, 0, "OK: all is well\n* a single node without --data-dir");
+    check(|s| s.nodes[1].disk_trouble = Some(DiskState::Full), 3, "DEGRADED: the disk of ben is f");
+    check(|s| s.nodes[1].loading = true, 3, "DEGRADED: ben reads its log");
+    check(|s| (s.nodes[0].loading, s.slots[0].leader) = (true, None), 4, "DOWN: keys are still");
+    check(|s| s.slots[0].leader = None, 4, "DOWN: 16384 slots have no leader");
+    check(|s| s.cluster = None, 4, "DOWN: anna has found no cluster: start");
+}
+
+#[test]
+fn on_a_terminal_the_state_has_a_colour() {
+    let (_, text) = asked(healthy(), Output::Table, false, true);
+    assert!(text.starts_with("\x1b[1;32mOK\x1b[0m: all is well\n"), "{text}");
 }
 
 #[test]
 fn a_cluster_that_is_well_fits_on_one_screen() {
     assert_eq!(
         told(healthy()),
-        "all is well\n\
+        "OK: all is well\n\
          \n\
          cluster  c1, as anna sees it\n\
          members  2 alive\n\
@@ -37,8 +64,8 @@ fn a_cluster_that_is_well_fits_on_one_screen() {
          anna  alive  yes    8192       10    3.0 MiB  -\n\
          ben   alive  yes    8192       10    3.0 MiB  -\n"
     );
-    let (address, _handle, _requests) = node(healthy());
-    let json = shown(|out| run(&ask(&address, Output::Json), out));
+    let (_, json) = asked(healthy(), Output::Json, false, true);
+    assert!(json.contains(r#""state": "OK""#), "{json}");
     let reply: ClusterReply = serde_json::from_str(&json).unwrap();
     assert_eq!(reply, ClusterReply::of(&healthy()));
 }
@@ -53,11 +80,10 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
     (lost.ready, lost.not_ready_because) = (false, Some("members have changed".into()));
     let text = told(lost);
     let lines: Vec<&str> = text.lines().collect();
-    assert_eq!(lines[0], "2 things to know:");
-    assert!(lines[1].starts_with("* 16384 slots have lost most copies"), "{text}");
-    assert!(lines[1].contains(": start ben again under its name; only if"), "{text}");
-    assert!(lines[1].ends_with("see `piccolo recover`"), "{text}");
-    assert_eq!(lines[2], "* anna is not ready: members have changed");
+    assert!(lines[0].starts_with("DOWN: 16384 slots have lost most copies"), "{text}");
+    assert!(lines[0].contains(": start ben again under its name; only if"), "{text}");
+    assert!(lines[0].ends_with("see `piccolo recover`"), "{text}");
+    assert_eq!(lines[1], "* anna is not ready: members have changed");
     assert!(text.contains("\nmembers  1 alive, 1 dead\nslots    0 of 16384 led\n"), "{text}");
     assert!(text.ends_with("\nben   dead   -      -          -     -        -\n"), "{text}");
 }
@@ -78,7 +104,7 @@ fn who_stopped_to_come_back_is_awaited() {
     restarting.nodes.truncate(1);
     (restarting.nodes[0].slots_led, restarting.nodes[0].slots_short_of_copies) = (16384, 16384);
     let text = told(restarting);
-    let awaited = "than the 2 asked for: more are made once ben is back\n";
+    let awaited = "than the 2 asked for: more are made once ben is back, or others join\n";
     assert!(text.contains(awaited), "{text}");
     assert!(text.contains("\nmembers  1 alive, 1 stopped\n"), "{text}");
     assert!(text.ends_with("\nben   stopped  -      -          -     -        -\n"), "{text}");
@@ -91,7 +117,7 @@ fn of_a_node_that_does_not_answer_nothing_is_counted() {
     silent.members[1].state = MemberState::Suspect;
     silent.nodes[0].slots_led = 16384;
     let text = told(silent);
-    assert!(text.starts_with("1 thing to know:\n* ben does not answer: within"), "{text}");
+    assert!(text.starts_with("DEGRADED: ben does not answer: within"), "{text}");
     assert!(text.contains("\nslots    16384 of 16384 led\n"), "{text}");
     assert!(text.ends_with("\nben   suspect  -      -          -     -        -\n"), "{text}");
 }
@@ -106,9 +132,11 @@ fn moves_copies_and_memory_are_told_in_numbers() {
     (ben.memory_limit_bytes, ben.slots_short_of_copies) = (3 << 20, 1);
     let text = told(busy.clone());
     for line in [
-        "* 1 slot has fewer live copies than the 3 asked for: only 2 nodes are there to hold them",
+        "* 1 slot has fewer live copies than the 3 asked for: only 2 nodes are there to hold them; \
+         add a node, or lower --replicas",
         "* moves are paused, until `piccolo moves resume`",
-        "* ben uses 100 % of its --max-memory: at 100 it evicts keys or refuses writes",
+        "DEGRADED: ben uses 100 % of its --max-memory, and refuses writes at 100: raise it, delete \
+         keys, or set --evict",
         "moves    10 of 40 slots moved, 5.0 MiB sent; paused (`piccolo moves resume`)",
     ] {
         assert!(text.lines().any(|other| other == line), "no {line:?} in {text}");

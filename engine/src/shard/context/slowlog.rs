@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use piccolo_schema::time::UnixMillis;
 
 use crate::measures::counters::Counters;
+use crate::measures::slow::{SharedSlowlog, SlowEntry};
 use crate::resp::{Reply, number};
 use crate::shard::stream::StreamKey;
 
@@ -33,6 +34,19 @@ struct SlowTurn {
     at: UnixMillis,
     micros: u64,
     last: Sent,
+}
+
+impl SlowTurn {
+    fn shown(&self) -> SlowEntry {
+        let name = self.last.words.first().map(|name| name.escape_ascii().to_string());
+        SlowEntry {
+            id: self.id,
+            unix_millis: self.at.0,
+            micros: self.micros,
+            command: name.unwrap_or_default(),
+            client: self.last.address.clone(),
+        }
+    }
 }
 
 /// A command as it is told, and who sent it: nobody, if that was another shard or node.
@@ -72,6 +86,8 @@ pub(crate) struct Slowlog {
     served: u64,
     /// Commands of clients before this turn.
     commands_before: u64,
+    /// The next number and the count of entries when they were last published.
+    published: (u64, usize),
 }
 
 impl Slowlog {
@@ -88,6 +104,7 @@ impl Slowlog {
             gone: None,
             served: 0,
             commands_before: 0,
+            published: (0, 0),
         }
     }
 
@@ -106,6 +123,14 @@ impl Slowlog {
 
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
+    }
+
+    /// Shows the latest entries to the admin door, if they have changed.
+    pub(crate) fn publish(&mut self, to: &SharedSlowlog) {
+        let present = (self.next_id, self.entries.len());
+        if present != self.published && to.try_publish(self.entries.iter().map(SlowTurn::shown)) {
+            self.published = present;
+        }
     }
 
     /// A command of a client was executed or sent on.

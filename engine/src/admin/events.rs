@@ -1,0 +1,99 @@
+//! What has happened of late: the differences between one status and the next.
+
+use std::collections::VecDeque;
+
+use serde::Serialize;
+
+use super::status::{MemberStatus, Status};
+use super::verdict::disk_in_words;
+
+/// Events that are kept; the node's log has the older ones.
+const EVENTS_MAX: usize = 256;
+
+/// One entry of `GET /v1/cluster/events`.
+#[derive(Debug, Serialize)]
+pub(super) struct Event {
+    seconds_ago: u64,
+    text: String,
+}
+
+/// Each with the node's uptime in seconds, the latest first.
+#[derive(Debug, Default)]
+pub(super) struct Events(VecDeque<(u64, String)>);
+
+impl Events {
+    pub(super) fn note(&mut self, before: &Status, after: &Status) {
+        let mut texts = of_members(&before.members, &after.members);
+        for topic in [moves, pause] {
+            texts.extend((topic(before) != topic(after)).then(|| topic(after).to_owned()));
+        }
+        if let (Some(was), Some(is)) = (&before.disk, &after.disk)
+            && was.state != is.state
+        {
+            texts.push(disk_in_words(&after.name, is.state));
+        }
+        for text in texts {
+            self.0.push_front((after.uptime_seconds, text));
+        }
+        self.0.truncate(EVENTS_MAX);
+    }
+
+    pub(super) fn at(&self, uptime_seconds: u64) -> Vec<Event> {
+        let event = |(at, text): &(u64, String)| Event {
+            seconds_ago: uptime_seconds.saturating_sub(*at),
+            text: text.clone(),
+        };
+        self.0.iter().map(event).collect()
+    }
+}
+
+fn of_members(before: &[MemberStatus], after: &[MemberStatus]) -> Vec<String> {
+    // Nearly always, and then nothing is searched.
+    if before == after {
+        return Vec::new();
+    }
+    let change = |member: &MemberStatus| {
+        let MemberStatus { name, id, state, .. } = member;
+        let verb = if state.has_gone() { "has" } else { "is" };
+        let anew = match before.iter().find(|was| was.name == *name) {
+            Some(was) if was.id != *id => " was started anew and",
+            Some(was) if was.state == *state => return None,
+            _ => "",
+        };
+        Some(format!("{name}{anew} {verb} {}", state.word()))
+    };
+    after.iter().filter_map(change).collect()
+}
+
+fn moves(status: &Status) -> &'static str {
+    let any = status.nodes.iter().any(|node| node.moves.slots_left > 0);
+    if any { "slots are to move" } else { "no slot is left to move" }
+}
+
+fn pause(status: &Status) -> &'static str {
+    if status.moves_paused { "moves are paused" } else { "moves go on" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::status::MemberState;
+    use crate::admin::tests::status;
+
+    #[test]
+    fn each_change_is_told_once_and_the_oldest_give_way() {
+        let (mut events, mut after) = (Events::default(), status());
+        after.members[0].id = "another".into();
+        after.members[1].state = MemberState::Dead;
+        after.moves_paused = true;
+        events.note(&status(), &after);
+        events.note(&after, &after);
+        let told = events.at(after.uptime_seconds + 3);
+        let texts: Vec<&str> = told.iter().map(|event| event.text.as_str()).collect();
+        let anew = "anna was started anew and is alive";
+        assert_eq!(texts, ["moves are paused", "ben is dead", anew]);
+        assert_eq!(told[0].seconds_ago, 3);
+        (0..EVENTS_MAX).for_each(|_| events.note(&after, &status()));
+        assert_eq!((events.0.len(), events.0[0].1.as_str()), (EVENTS_MAX, "moves go on"));
+    }
+}

@@ -1,0 +1,192 @@
+//! Whether a cluster is OK, and what to do if not: the same for `piccolo status` and the page.
+
+use std::cmp::Reverse;
+
+use serde::Serialize;
+
+use super::health::ClusterReply;
+use super::status::{DiskState, MemberState, MemberStatus, NodeHealth};
+use crate::plural::{counted, names_and};
+
+/// Percent of `--max-memory` from which on an operator should know: writes are refused at 100.
+const MEMORY_PERCENT_HIGH: u64 = 90;
+
+/// How bad something is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Grade {
+    /// Nobody has to do anything.
+    Ok,
+    /// Every key can be read, but a node, a copy, memory or a disk is lacking.
+    Degraded,
+    /// Some keys, or all, cannot be read.
+    Down,
+}
+
+impl Grade {
+    fn since(self, text: impl Into<String>) -> Finding {
+        Finding { state: self, text: text.into() }
+    }
+}
+
+/// Something that an operator should know.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// How bad it is.
+    pub state: Grade,
+    /// What it is, and what to do about it.
+    pub text: String,
+}
+
+/// What `GET /v1/cluster/health` answers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Verdict {
+    /// That of the worst finding.
+    pub state: Grade,
+    /// What to see to first comes first.
+    pub findings: Vec<Finding>,
+}
+
+impl Verdict {
+    /// Judges what one node knows.
+    pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
+        let mut findings = Vec::from_iter(outage(cluster, members));
+        findings.extend(cluster.nodes.iter().filter_map(disk));
+        findings.extend(absences(cluster, members));
+        findings.extend(cluster.nodes.iter().filter_map(memory));
+        findings.extend(copies(cluster, members));
+        findings.extend(readiness(cluster));
+        if cluster.moves.paused {
+            findings.push(Grade::Ok.since("moves are paused, until `piccolo moves resume`"));
+        }
+        findings.sort_by_key(|finding| Reverse(finding.state));
+        Self { state: findings.first().map_or(Grade::Ok, |worst| worst.state), findings }
+    }
+}
+
+fn slots_have(count: u32) -> String {
+    counted(count as usize, "slot has", "slots have")
+}
+
+fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
+    let lost = cluster.slots_without_majority;
+    let unled = cluster.slots_without_leader + cluster.slots_led_by_the_dead;
+    let loading = cluster.nodes.iter().filter(|node| node.loading).count();
+    let text = if loading > 0 && (lost + unled > 0 || loading == cluster.nodes.len()) {
+        "keys are still being read from disk: wait".to_owned()
+    } else if cluster.cluster.is_none() {
+        format!(
+            "{} has found no cluster: start the nodes that its --join names; if all of them say \
+             this, give each --expect N",
+            cluster.seen_by
+        )
+    } else if lost > 0 {
+        let (slots, remedy) = (slots_have(lost), remedy(members));
+        format!("{slots} lost most copies, and commands for their keys fail: {remedy}")
+    } else if unled > 0 {
+        let (slots, remedy) = (slots_have(unled), remedy(members));
+        format!("{slots} no leader, and commands for their keys wait: {remedy}")
+    } else {
+        return None;
+    };
+    Some(Grade::Down.since(text))
+}
+
+/// What brings slots back that are not served.
+fn remedy(members: &[MemberStatus]) -> String {
+    let states = [MemberState::Dead, MemberState::Suspect, MemberState::Stopped];
+    let away = states.map(|state| state.names(members)).concat();
+    if away.is_empty() {
+        return "they go on within some 15 s once all nodes are back under their names".to_owned();
+    }
+    let whom = names_and(&away, "again under its name", "again under their names");
+    format!("start {whom}; only if that cannot be, see `piccolo recover`")
+}
+
+fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
+    let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
+    let mut told = Vec::new();
+    if !dead.is_empty() && cluster.slots_without_majority == 0 {
+        told.push(format!(
+            "{} again under the same name, or give up with `piccolo remove NAME`",
+            names_and(&dead, "is dead: start it", "are dead: start each")
+        ));
+    }
+    if !silent.is_empty() {
+        let who = names_and(&silent, "does not answer", "do not answer");
+        told.push(format!("{who}: within some 25 s it is known whether that is for good"));
+    }
+    told.into_iter().map(|text| Grade::Degraded.since(text)).collect()
+}
+
+fn disk(node: &NodeHealth) -> Option<Finding> {
+    let trouble = node.disk_trouble.map(|state| disk_in_words(&node.name, state));
+    let loading = node.loading.then(|| format!("{} reads its log", node.name));
+    trouble.or(loading).map(|text| Grade::Degraded.since(text))
+}
+
+/// How the disk of the node of this name is, and what to do about it.
+pub(super) fn disk_in_words(name: &str, state: DiskState) -> String {
+    let how = match state {
+        DiskState::Well => "is well",
+        DiskState::Late => "is too slow, and writes wait for it: look at what else uses it",
+        DiskState::Full => "is full, and writes are refused: free some room, or delete keys",
+        DiskState::Failing => "fails, and writes are refused: the node's log says how",
+    };
+    format!("the disk of {name} {how}")
+}
+
+fn memory(node: &NodeHealth) -> Option<Finding> {
+    let NodeHealth { name, memory_used_bytes: used, memory_limit_bytes: limit, .. } = node;
+    let percent = used.saturating_mul(100).checked_div(*limit)?;
+    // A cache is meant to be full.
+    (percent >= MEMORY_PERCENT_HIGH && !node.evicts).then(|| {
+        Grade::Degraded.since(format!(
+            "{name} uses {percent} % of its --max-memory, and refuses writes at 100: raise it, \
+             delete keys, or set --evict"
+        ))
+    })
+}
+
+fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
+    let (count, copies) = (cluster.slots_short_of_copies, cluster.copies);
+    if count == 0 {
+        return None;
+    }
+    if members.iter().filter(|member| member.state != MemberState::Left).count() == 1 {
+        let text = "a single node without --data-dir: its keys end with it";
+        return cluster.disk.is_none().then(|| Grade::Ok.since(text));
+    }
+    let stopped = MemberState::Stopped.names(members);
+    let all_answer = !members.iter().any(|member| member.state.is_silent());
+    let why = match cluster.nodes.len() {
+        nodes if nodes + stopped.len() < copies as usize => {
+            let remedy = if all_answer { "; add a node, or lower --replicas" } else { "" };
+            format!("only {} there to hold them{remedy}", counted(nodes, "node is", "nodes are"))
+        }
+        nodes if nodes < copies as usize => {
+            format!("more are made once {} back, or others join", names_and(&stopped, "is", "are"))
+        }
+        _ if cluster.moves.total.slots_left > 0 || all_answer => "more are being made".to_owned(),
+        // They are not copied elsewhere for a restart.
+        _ => "more are made once who is away is back, or `--down-grace` after it went".to_owned(),
+    };
+    let text = format!("{} fewer live copies than the {copies} asked for", slots_have(count));
+    Some(Grade::Degraded.since(format!("{text}: {why}")))
+}
+
+/// A node that waits for its share of slots serves every key meanwhile.
+fn readiness(cluster: &ClusterReply) -> Vec<Finding> {
+    let mut told = Vec::new();
+    if !cluster.ready {
+        let why = cluster.not_ready_because.as_deref().unwrap_or("it has only just started");
+        told.push(Grade::Ok.since(format!("{} is not ready: {why}", cluster.seen_by)));
+    }
+    let waiting = cluster.nodes.iter().filter(|node| !node.ready && node.name != cluster.seen_by);
+    let waiting: Vec<String> = waiting.map(|node| node.name.clone()).collect();
+    if !waiting.is_empty() {
+        let names = names_and(&waiting, "is not ready", "are not ready");
+        told.push(Grade::Ok.since(format!("{names}: `/readyz` of the node says why")));
+    }
+    told
+}

@@ -1,0 +1,48 @@
+//! What one node knows of all, as `piccolo status` and `piccolo top` begin with it.
+
+use serde::Serialize;
+
+use super::error::CliError;
+use super::{AskFlags, http};
+use crate::admin::health::ClusterReply;
+use crate::admin::status::{MemberState, MemberStatus, NodeHealth};
+use crate::admin::verdict::{Grade, Verdict};
+
+/// The cluster and what to think of it.
+#[derive(Debug, Serialize)]
+pub(super) struct Survey {
+    #[serde(flatten)]
+    pub(super) verdict: Verdict,
+    #[serde(flatten)]
+    pub(super) cluster: ClusterReply,
+    #[serde(skip)]
+    members: Vec<MemberStatus>,
+}
+
+impl Survey {
+    /// Judges here, so that a node of any version can be asked.
+    pub(super) fn ask(flags: &AskFlags) -> Result<Self, CliError> {
+        let cluster = http::get(&flags.admin, "/v1/cluster", http::PATIENCE)?;
+        let members: Vec<_> = http::get(&flags.admin, "/v1/cluster/members", http::PATIENCE)?;
+        Ok(Self { verdict: Verdict::of(&cluster, &members), cluster, members })
+    }
+
+    /// Each member that has not left, with what it says of itself if it answers.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (&MemberStatus, Option<&NodeHealth>)> {
+        let members = self.members.iter().filter(|member| member.state != MemberState::Left);
+        members.map(|member| (member, self.cluster.nodes.iter().find(|n| n.name == member.name)))
+    }
+
+    /// The state with what to do first, and each other finding on a line of its own.
+    pub(super) fn headlines(&self, coloured: bool) -> String {
+        let mut texts = self.verdict.findings.iter().map(|finding| finding.text.as_str());
+        let (word, colour, first) = match self.verdict.state {
+            Grade::Ok => ("OK", 32, None),
+            Grade::Degraded => ("DEGRADED", 33, texts.next()),
+            Grade::Down => ("DOWN", 31, texts.next()),
+        };
+        let word = if coloured { format!("\x1b[1;{colour}m{word}\x1b[0m") } else { word.into() };
+        let head = format!("{word}: {}", first.unwrap_or("all is well"));
+        texts.fold(head, |lines, text| lines + "\n* " + text)
+    }
+}

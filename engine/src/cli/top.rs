@@ -1,0 +1,144 @@
+//! `piccolo top`: what each node does, live.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use clap::Args;
+
+use super::deadline::pause;
+use super::error::CliError;
+use super::moves::described;
+use super::survey::Survey;
+use super::table::Table;
+use super::units::{bytes, latency};
+use super::{AskFlags, Output, terminal};
+use crate::admin::status::{NodeHealth, NodeLoad};
+
+// Sequences of ANSI. None changes a mode of the terminal, so that Ctrl-C leaves nothing to undo.
+const CLEAR_SCREEN: &str = "\x1b[2J";
+const HOME: &str = "\x1b[H";
+const END_LINE: &str = "\x1b[K\n";
+const CLEAR_BELOW: &str = "\x1b[J";
+
+/// Whom to watch, and for how long.
+#[derive(Args, Debug, Clone)]
+pub struct TopFlags {
+    /// Any node: each knows of all.
+    #[command(flatten)]
+    pub ask: AskFlags,
+    /// Seconds between two screens
+    #[arg(short = 'd', long, value_name = "SECONDS", default_value_t = 1,
+          value_parser = clap::value_parser!(u64).range(1..=3600))]
+    pub interval: u64,
+    /// End after so many screens [default: at Ctrl-C]
+    #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub count: Option<u64>,
+}
+
+/// Shows screen after screen; `in_place` draws each over the one before.
+///
+/// # Errors
+///
+/// If no node can be asked at first, or a screen cannot be written. A later silence is shown.
+pub fn run(flags: &TopFlags, in_place: bool, out: &mut dyn Write) -> Result<(), CliError> {
+    let mut survey = Ok(Survey::ask(&flags.ask)?);
+    for screen in 1.. {
+        match flags.ask.output {
+            Output::Json => write_line(&survey, out),
+            Output::Table if in_place => redraw(&survey, screen == 1, out),
+            Output::Table => draw(&survey, false, out),
+        }
+        .and_then(|()| out.flush())
+        .map_err(CliError::Output)?;
+        if flags.count == Some(screen) {
+            break;
+        }
+        pause(Duration::from_secs(flags.interval));
+        survey = Survey::ask(&flags.ask);
+    }
+    Ok(())
+}
+
+fn write_line(survey: &Result<Survey, CliError>, out: &mut dyn Write) -> io::Result<()> {
+    match survey {
+        Ok(survey) => writeln!(out, "{}", serde_json::to_string(survey)?),
+        Err(error) => writeln!(out, "{}", serde_json::json!({ "error": error.to_string() })),
+    }
+}
+
+fn redraw(survey: &Result<Survey, CliError>, first: bool, out: &mut dyn Write) -> io::Result<()> {
+    let mut screen = Vec::new();
+    draw(survey, terminal::is_coloured(), &mut screen)?;
+    let lines = String::from_utf8_lossy(&screen).replace('\n', END_LINE);
+    let clear = if first { CLEAR_SCREEN } else { "" };
+    write!(out, "{clear}{HOME}{lines}Ctrl-C ends it.{END_LINE}{CLEAR_BELOW}")
+}
+
+fn draw(survey: &Result<Survey, CliError>, coloured: bool, out: &mut dyn Write) -> io::Result<()> {
+    let survey = match survey {
+        Ok(survey) => survey,
+        Err(error) => return writeln!(out, "{error}\n"),
+    };
+    let cluster = &survey.cluster;
+    let loads = cluster.nodes.iter().filter_map(|node| node.load);
+    let rate: u64 = loads.map(|load| u64::from(load.commands_per_second)).sum();
+    let keys: u64 = cluster.nodes.iter().map(|node| node.keys).sum();
+    writeln!(out, "{}\n", survey.headlines(coloured))?;
+    writeln!(out, "total  {rate} ops/s, {keys} keys, as {} sees it", cluster.seen_by)?;
+    writeln!(out, "moves  {}\n", described(&cluster.moves))?;
+    let mut table =
+        Table::new(&["NODE", "STATE", "OPS/S", "P50", "P99", "CLIENTS", "KEYS", "MEMORY"]);
+    for (member, node) in survey.nodes() {
+        let load = node.and_then(|node| node.load).map(load_cells).unwrap_or_default();
+        let held = node.map(held_cells).unwrap_or_default();
+        let who = [member.name.clone(), member.state.word().into()];
+        table.row(who.into_iter().chain(load).chain(held));
+    }
+    table.write(out)?;
+    writeln!(out)
+}
+
+fn load_cells(load: NodeLoad) -> [String; 4] {
+    let (p50, p99) = (latency(load.p50_micros), latency(load.p99_micros));
+    [load.commands_per_second.to_string(), p50, p99, load.connections.to_string()]
+}
+
+fn held_cells(node: &NodeHealth) -> [String; 2] {
+    let used = bytes(node.memory_used_bytes);
+    let memory = match node.memory_limit_bytes {
+        0 => used,
+        limit => format!("{used} of {}", bytes(limit)),
+    };
+    [node.keys.to_string(), memory]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::tests::{ask, healthy, node, shown};
+
+    #[test]
+    fn each_node_has_a_line_whether_it_tells_its_load_or_not() {
+        let mut status = healthy();
+        let load =
+            NodeLoad { commands_per_second: 900, p50_micros: 40, p99_micros: 2500, connections: 7 };
+        status.nodes[0].load = Some(load);
+        let (address, _handle, _requests) = node(status);
+        let top = |output, in_place, count| {
+            let flags = TopFlags { ask: ask(&address, output), interval: 0, count: Some(count) };
+            shown(|out| run(&flags, in_place, out))
+        };
+        assert_eq!(
+            top(Output::Table, false, 1),
+            "OK: all is well\n\n\
+             total  900 ops/s, 20 keys, as anna sees it\n\
+             moves  none under way\n\n\
+             NODE  STATE  OPS/S  P50    P99     CLIENTS  KEYS  MEMORY\n\
+             anna  alive  900    40 us  2.5 ms  7        10    3.0 MiB\n\
+             ben   alive  -      -      -       -        10    3.0 MiB\n\n"
+        );
+        let screens = top(Output::Table, true, 3);
+        assert_eq!([CLEAR_SCREEN, HOME].map(|code| screens.matches(code).count()), [1, 3]);
+        assert_eq!(top(Output::Json, true, 2).lines().count(), 2);
+    }
+}
