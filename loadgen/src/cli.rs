@@ -7,6 +7,7 @@ use clap_complete::Shell;
 
 use crate::bench::plan::{ANSWER_LIMIT, Length, Plan};
 use crate::clock::{MILLISECOND, SECOND};
+use crate::habits::HostAndPort;
 use crate::keys::Dist;
 use crate::mix::{Mix, Op};
 use crate::protocol::Setup;
@@ -17,7 +18,7 @@ use crate::values::Sizes;
 #[derive(Debug, Parser)]
 #[command(name = "loadgen", version, subcommand_required = true, arg_required_else_help = true)]
 #[command(after_help = "Exit codes: 0 ok, 1 the target or this machine fails, 2 wrong command \
-line, 4 verify found something lost, stale or corrupt.")]
+line, 3 requests failed or the rate was not kept, 4 verify found something lost, stale or corrupt.")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -44,8 +45,8 @@ pub(crate) enum Command {
 /// Flags of `run`.
 #[derive(Debug, Args)]
 pub(crate) struct RunFlags {
-    /// resp://HOST:PORT, resp+cluster://HOST:PORT, http://HOST:PORT or capnp://HOST:PORT
-    pub(crate) target: Target,
+    #[command(flatten)]
+    pub(crate) aim: Aim,
     #[command(flatten)]
     pub(crate) load: Load,
     /// Processes of the server, whose CPU per operation is reported
@@ -54,6 +55,22 @@ pub(crate) struct RunFlags {
     /// How to print the result
     #[arg(long, value_enum, default_value_t = Format::Text)]
     pub(crate) format: Format,
+}
+
+/// One target, named in either way. There is no default: a run overwrites keys.
+#[derive(Debug, Args)]
+pub(crate) struct Aim {
+    /// HOST:PORT, bare or behind redis://, resp://, resp+cluster://, http:// or capnp://
+    #[arg(required_unless_present_any = ["host", "port"])]
+    target: Option<Target>,
+    #[command(flatten)]
+    parts: HostAndPort,
+}
+
+impl Aim {
+    pub(crate) fn target(&self) -> Target {
+        self.target.clone().unwrap_or_else(|| self.parts.target())
+    }
 }
 
 /// What load to send.
@@ -73,7 +90,7 @@ pub(crate) struct Load {
     #[arg(long, value_name = "TIME", conflicts_with = "requests")]
     pub(crate) duration: Option<Nanos>,
     /// Ends the measured part after so many requests instead
-    #[arg(long, value_name = "N", value_parser = number)]
+    #[arg(short = 'n', long, value_name = "N", value_parser = number)]
     pub(crate) requests: Option<u64>,
     /// Time before the measured part
     #[arg(long, value_name = "TIME", default_value = "0s")]
@@ -96,7 +113,7 @@ pub(crate) struct Clients {
     #[arg(short, long, default_value_t = 1, value_name = "N", value_parser = range(1024))]
     pub(crate) threads: u32,
     /// AUTH of Redis, or the bearer token of HTTP
-    #[arg(long, env = "LOADGEN_PASSWORD", hide_env_values = true)]
+    #[arg(short = 'a', long, env = "LOADGEN_PASSWORD", hide_env_values = true)]
     pub(crate) password: Option<String>,
 }
 
@@ -104,13 +121,13 @@ pub(crate) struct Clients {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Data {
     /// Number of keys, e.g. 1m
-    #[arg(long, default_value = "1m", value_name = "N", value_parser = number)]
+    #[arg(short = 'r', long, default_value = "1m", value_name = "N", value_parser = number)]
     pub(crate) keys: u64,
     /// Bytes of a key
     #[arg(long, default_value_t = 16, value_name = "BYTES", value_parser = range(4096))]
     pub(crate) key_size: u32,
     /// Bytes of a value, or a range such as 64..4096
-    #[arg(long, default_value = "100", value_name = "BYTES")]
+    #[arg(short = 'd', long, default_value = "100", value_name = "BYTES")]
     pub(crate) value_size: Sizes,
     /// Seconds that written keys live; 0 for ever
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
@@ -123,8 +140,8 @@ pub(crate) struct Data {
 /// Flags of `load`.
 #[derive(Debug, Args)]
 pub(crate) struct LoadFlags {
-    /// resp://HOST:PORT, resp+cluster://HOST:PORT, http://HOST:PORT or capnp://HOST:PORT
-    pub(crate) target: Target,
+    #[command(flatten)]
+    pub(crate) aim: Aim,
     #[command(flatten)]
     pub(crate) clients: Clients,
     #[command(flatten)]
@@ -138,8 +155,10 @@ pub(crate) struct LoadFlags {
 #[derive(Debug, Args)]
 pub(crate) struct VerifyFlags {
     /// Targets of one protocol and one store; connections go to them in turn
-    #[arg(required = true)]
+    #[arg(id = "target", value_name = "TARGETS", required_unless_present_any = ["host", "port"])]
     pub(crate) targets: Vec<Target>,
+    #[command(flatten)]
+    pub(crate) parts: HostAndPort,
     #[command(flatten)]
     pub(crate) clients: Clients,
     /// Number of keys
@@ -193,7 +212,8 @@ pub(crate) enum Format {
 
 impl Clients {
     pub(crate) fn setup(&self, target: &Target) -> Setup {
-        Setup { password: self.password.clone(), authority: target.authority.clone() }
+        let password = target.password.clone().or_else(|| self.password.clone());
+        Setup { password, authority: target.authority.clone() }
     }
 }
 
@@ -218,7 +238,7 @@ impl Load {
 
 impl LoadFlags {
     pub(crate) fn plan(&self) -> Plan {
-        plan(&self.target, &self.clients, &self.data)
+        plan(&self.aim.target(), &self.clients, &self.data)
     }
 }
 
@@ -312,6 +332,14 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn no_target_is_taken_unless_named() {
+        for command in ["run", "load", "verify"] {
+            assert!(Cli::try_parse_from(["loadgen", command, "-c", "1"]).is_err());
+            assert!(Cli::try_parse_from(["loadgen", command, "-h", "host"]).is_ok());
+        }
     }
 
     #[test]

@@ -26,11 +26,14 @@ pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), LoadE
     progress.clear();
     let names = flags.targets.iter().map(|(name, _)| name.clone());
     let comparison = Comparison::of(names.zip(runs).collect(), flags.interleave);
-    match flags.format {
-        Format::Text => comparison.print(out)?,
-        Format::Json => print_json(&comparison, out)?,
+    let printed = match flags.format {
+        Format::Text => comparison.print(out),
+        Format::Json => print_json(&comparison, out),
+    };
+    for (row, plan) in comparison.targets.iter().zip(&plans) {
+        row.runs.iter().try_for_each(|run| run.outcome(plan))?;
     }
-    Ok(())
+    printed
 }
 
 fn plans(flags: &CompareFlags) -> Result<Vec<Plan>, LoadError> {
@@ -113,20 +116,50 @@ impl Comparison {
         let turn = if self.interleaved { "interleaved" } else { "one target after the other" };
         let count = self.targets.first().map_or(0, |row| row.runs.len());
         writeln!(out, "medians of {count} runs, {turn}; in brackets the least and the most")?;
-        for row in &self.targets {
-            let errors: u64 = row.runs.iter().map(|run| run.errors.total).sum();
-            let invalid = row.runs.iter().filter(|run| !run.valid).count();
-            writeln!(out, "{}: {errors} errors, {invalid} invalid runs", row.name)?;
-            for Figure { name, value, ratio } in &row.figures {
-                writeln!(
-                    out,
-                    "  {name:24} {:>12.2} [{:.2}..{:.2}]  ratio {:.3} [{:.3}..{:.3}]",
-                    value.median, value.least, value.most, ratio.median, ratio.least, ratio.most
-                )?;
+        // The processes of a server may be known for some targets only.
+        let fullest = self.targets.iter().map(|row| &row.figures).max_by_key(|all| all.len());
+        let names: Vec<&str> = fullest.into_iter().flatten().map(|of| of.name.as_str()).collect();
+        let labels = [&[""], &names[..], &["errors", "INVALID runs"]].concat();
+        let mut columns = vec![labels.into_iter().map(str::to_owned).collect()];
+        for (at, row) in self.targets.iter().enumerate() {
+            columns.push(row.values(&names));
+            if at > 0 {
+                let head = format!("{}/{}", row.name, self.targets[0].name);
+                columns.push(row.column(head, &names, |figure| figure.ratio));
             }
         }
-        Ok(())
+        side_by_side(&columns).try_for_each(|line| Ok(writeln!(out, "{}", line.trim_end())?))
     }
+}
+
+impl Row {
+    fn values(&self, names: &[&str]) -> Vec<String> {
+        let errors: u64 = self.runs.iter().map(|run| run.errors.total).sum();
+        let invalid = self.runs.iter().filter(|run| !run.valid).count();
+        let mut column = self.column(self.name.clone(), names, |figure| figure.value);
+        column.extend([errors.to_string(), invalid.to_string()]);
+        column
+    }
+
+    fn column(&self, head: String, names: &[&str], of: fn(&Figure) -> Spread) -> Vec<String> {
+        let cell = |name: &&str| match self.figures.iter().find(|one| one.name == *name).map(of) {
+            Some(Spread { median, least, most }) if median.is_finite() => {
+                let digits = if median < 100.0 { 2 } else { 0 };
+                format!("{median:.digits$} [{least:.digits$}..{most:.digits$}]")
+            }
+            _ => "-".to_owned(),
+        };
+        std::iter::once(head).chain(names.iter().map(cell)).collect()
+    }
+}
+
+/// A line for each cell of the first column.
+fn side_by_side(columns: &[Vec<String>]) -> impl Iterator<Item = String> {
+    let cell = |column: &[String], at: usize| {
+        let width = column.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
+        format!("{:width$}  ", column.get(at).map_or("", String::as_str))
+    };
+    (0..columns[0].len()).map(move |at| columns.iter().map(|column| cell(column, at)).collect())
 }
 
 /// What of a run is compared.

@@ -16,17 +16,21 @@ pub(crate) enum LoadError {
     /// Standard output is gone or full: exit code 1.
     #[error("cannot write the report: {0}")]
     Output(#[from] io::Error),
+    /// Requests failed, or were not sent when they were due: exit code 3.
+    #[error("INVALID: {0}")]
+    Invalid(String),
     /// A verify found what no store may do: exit code 4. The report has told already.
     #[error("the target broke its promises: {0}")]
     Broken(String),
 }
 
 impl LoadError {
-    /// The exit code of this error. 3 is kept for limits of service that are missed.
+    /// The exit code of this error.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => USAGE,
             Self::Runtime(_) | Self::Output(_) => 1,
+            Self::Invalid(_) => 3,
             Self::Broken(_) => 4,
         }
     }

@@ -13,6 +13,7 @@ mod compare;
 mod cpu;
 mod error;
 mod events;
+mod habits;
 mod keys;
 mod link;
 mod mix;
@@ -32,15 +33,16 @@ use clap::{CommandFactory as _, Parser as _};
 use piccolo_program::exit::{USAGE, fail, one_line, say};
 use serde::Serialize;
 
-use bench::plan::{Length, Plan};
+use bench::plan::Plan;
 use cli::{Cli, Command, Format};
 use error::LoadError;
 use progress::Progress;
 
 /// Reads the command line, does what it says, and tells how that went by the exit code: 0 well,
-/// 1 the target or this machine fails, 2 a wrong command line, 4 `verify` found a fault.
+/// 1 the target or this machine fails, 2 a wrong command line, 3 the load was not carried, 4
+/// `verify` found a fault.
 pub fn run() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::try_parse_from(habits::spelt_out(std::env::args_os().collect())) {
         Ok(cli) => cli,
         Err(asked) if !asked.use_stderr() => {
             return done(write!(stdout(), "{asked}").map_err(LoadError::Output));
@@ -54,10 +56,15 @@ pub fn run() -> ExitCode {
     let mut out = stdout();
     done(match cli.command {
         Command::Run(flags) => {
-            bench_once(&flags.load.plan(&flags.target, flags.pid), flags.format, &mut out)
+            bench_once(&flags.load.plan(&flags.aim.target(), flags.pid), flags.format, &mut out)
         }
         Command::Load(flags) => bench_once(&flags.plan(), flags.format, &mut out),
-        Command::Verify(flags) => verify::run(&flags, &mut out),
+        Command::Verify(mut flags) => {
+            if flags.targets.is_empty() {
+                flags.targets.push(flags.parts.target());
+            }
+            verify::run(&flags, &mut out)
+        }
         Command::Compare(flags) => compare::run(&flags, &mut out),
         Command::Completions { shell } => completions(shell, &mut out),
     })
@@ -79,21 +86,12 @@ fn bench_once(plan: &Plan, format: Format, out: &mut dyn Write) -> Result<(), Lo
     let report = bench::run(plan, &mut |count| progress.show(count, "answers"));
     progress.clear();
     let report = report?;
-    match format {
-        Format::Text => report.print(out)?,
-        Format::Json => print_json(&report, out)?,
-    }
-    let errors = &report.errors;
-    let whole = plan.dist != keys::Dist::Sequence || errors.total == 0;
-    // Who asked for a number of requests has not got it.
-    let counted = matches!(plan.length, Length::Requests(_));
-    let complete = whole && !(counted && errors.unsent > 0) && !errors.target_gone;
-    if report.operations == 0 || !complete {
-        let first = report.errors.first.as_deref().unwrap_or("no answer came");
-        let total = report.errors.total;
-        return Err(LoadError::Runtime(format!("{total} errors, the first: {first}")));
-    }
-    Ok(())
+    let printed = match format {
+        Format::Text => report.print(out).map_err(LoadError::Output),
+        Format::Json => print_json(&report, out),
+    };
+    // A closed pipe must not hide a run that failed.
+    report.outcome(plan).and(printed)
 }
 
 fn print_json(value: &impl Serialize, out: &mut dyn Write) -> Result<(), LoadError> {

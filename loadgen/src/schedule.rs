@@ -24,6 +24,13 @@ impl Schedule {
         self.start + after as u64
     }
 
+    /// How many of the sends to come are due before `moment`.
+    pub(crate) fn due_before(&self, moment: u64) -> u64 {
+        let nanos = u128::from(moment.saturating_sub(self.start));
+        let of_all = (nanos * u128::from(self.rate)).div_ceil(SECOND.into()) as u64;
+        of_all.saturating_sub(self.next).div_ceil(self.workers)
+    }
+
     /// Goes on to the send behind the next one.
     pub(crate) fn advance(&mut self) {
         self.next += self.workers;
@@ -34,6 +41,14 @@ impl Schedule {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn sends_before_a_moment_are_counted_without_going_through_them() {
+        let schedule = Schedule::new(7, 100, 1, 3);
+        for (count, due) in (0..).zip(dues(schedule.clone(), 20)) {
+            assert_eq!([due, due + 1].map(|at| schedule.due_before(at)), [count, count + 1]);
+        }
+    }
 
     fn dues(mut schedule: Schedule, count: usize) -> Vec<u64> {
         let mut take = || {

@@ -10,6 +10,8 @@ pub(crate) struct Target {
     pub(crate) kind: Kind,
     /// `host:port` as given.
     pub(crate) authority: String,
+    /// That of `redis://:PASSWORD@HOST`; no report shows it.
+    pub(crate) password: Option<String>,
 }
 
 /// How a target is spoken to.
@@ -41,19 +43,38 @@ impl FromStr for Target {
     fn from_str(text: &str) -> Result<Self, String> {
         let shape = || {
             format!(
-                "{text:?} is no target: give resp://HOST:PORT, resp+cluster://HOST:PORT, \
+                "{text:?} is no target: give HOST:PORT, resp://HOST:PORT, resp+cluster://HOST:PORT, \
                  http://HOST:PORT or capnp://HOST:PORT"
             )
         };
-        let (scheme, rest) = text.split_once("://").ok_or_else(shape)?;
+        let (scheme, rest) = text.split_once("://").unwrap_or(("resp", text));
+        if scheme == "redis" || scheme == "valkey" {
+            return redis_url(rest);
+        }
         let kind = SCHEMES.iter().find(|(name, _)| *name == scheme).ok_or_else(shape)?.1;
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         let (host, port) = authority.rsplit_once(':').ok_or_else(shape)?;
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(shape());
         }
-        Ok(Self { kind, authority: authority.to_owned() })
+        Ok(Self { kind, authority: authority.to_owned(), password: None })
     }
+}
+
+/// `[[default]:PASSWORD@]HOST[:PORT][/0]`, with the port of Redis unless one is given.
+fn redis_url(text: &str) -> Result<Target, String> {
+    let (login, place) = text.rsplit_once('@').unwrap_or(("", text));
+    let (user, password) = login.split_once(':').unwrap_or(("", login));
+    let (authority, database) = place.split_once('/').unwrap_or((place, ""));
+    if !["", "default"].contains(&user) || !["", "0"].contains(&database) {
+        return Err("loadgen works as the default user in database 0: leave both out".into());
+    }
+    if password.contains('%') {
+        return Err("give a password that needs % in a URL by --password, as it is".into());
+    }
+    let port = if authority.contains(':') && !authority.ends_with(']') { "" } else { ":6379" };
+    let password = (!password.is_empty()).then(|| password.to_owned());
+    Ok(Target { password, ..format!("{authority}{port}").parse()? })
 }
 
 impl fmt::Display for Target {
@@ -83,8 +104,17 @@ mod tests {
     }
 
     #[test]
+    fn urls_of_redis_and_bare_addresses_are_resp() {
+        for text in ["h:6379", "redis://h", "valkey://h:6379/0", "redis://default:p@ss@h/"] {
+            assert_eq!(text.parse::<Target>().unwrap().to_string(), "resp://h:6379");
+        }
+        assert!("redis://h/3".parse::<Target>().unwrap_err().contains("database 0"));
+    }
+
+    #[test]
     fn what_is_no_target_says_what_to_give() {
-        for text in ["", "h:1", "redis://h:1", "resp://h", "resp://:1", "resp://h:65536"] {
+        for text in ["", "h", "rediss://h:1", "redis://", "resp://h", "resp://:1", "resp://h:65536"]
+        {
             let error = text.parse::<Target>().unwrap_err();
             assert!(error.contains("resp://HOST:PORT"), "{error}");
         }

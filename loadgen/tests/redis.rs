@@ -291,12 +291,50 @@ fn compare_prints_medians_and_ratios() {
         (&figure["name"], &figure["ratio"]["median"]),
         (&"operations/s".into(), &1.0.into())
     );
+    let text = String::from_utf8(loadgen(&[&words[..], &["-n", "100"]].concat()).stdout).unwrap();
+    let lines: Vec<&str> = text.lines().collect();
+    assert!(lines[1].split_whitespace().eq(["one", "two", "two/one"]), "{text}");
+    assert!(lines[2].starts_with("operations/s") && lines[2].matches('[').count() == 3, "{text}");
+}
+
+#[test]
+fn what_hands_are_used_to_works() {
+    let server = Server::start(&["--requirepass", "secret"]);
+    for line in [
+        "-h 127.0.0.1 -p PORT -a secret -n 70 -d 3",
+        "load -p PORT -a secret -r 70",
+        "run 127.0.0.1:PORT -a secret -n 70",
+        "run redis://:secret@127.0.0.1:PORT/0 -n 70",
+    ] {
+        let line = line.replace("PORT", &server.port.to_string());
+        assert_eq!(json(&line.split(' ').collect::<Vec<_>>())["operations"], 70, "{line}");
+    }
+    assert!(String::from_utf8_lossy(&loadgen(&["run", "-h"]).stdout).contains("-h, --host"));
+}
+
+#[test]
+fn a_run_whose_load_was_not_carried_is_invalid_and_ends_with_three() {
+    let server = Server::start(&["--maxmemory", "1"]);
+    for (line, why) in [
+        ("run URL --ratio get=1 --rate 900m --duration 300ms", "lower --rate"),
+        ("run URL --ratio get=1 --rate 900m -n 2000", "lower --rate"),
+        ("run URL -n 500", "OOM"),
+        ("compare --target a=URL -n 500 --repeat 1", "OOM"),
+    ] {
+        let out = loadgen(&line.replace("URL", &server.url()).split(' ').collect::<Vec<_>>());
+        let told = String::from_utf8_lossy(&out.stderr);
+        assert!(
+            code(&out) == 3 && told.contains("INVALID") && told.contains(why),
+            "{line}: {told}"
+        );
+    }
 }
 
 #[test]
 fn a_wrong_command_line_is_told_in_one_line_that_says_what_to_do() {
     for (words, wanted) in [
-        (&["run", "redis://h:1"][..], "resp://HOST:PORT"),
+        (&["run", "ftp://h:1"][..], "resp://HOST:PORT"),
+        (&["run", "h:1", "-p", "2"], "--port"),
         (&["run", "resp://h:1", "--ratio", "put=1"], "get=9,set=1"),
         (&["run", "resp://127.0.0.1:1", "--key-size", "4"], "--key-size"),
         (&["run", "resp://127.0.0.1:1", "-t", "9", "-c", "2"], "-c"),

@@ -230,7 +230,7 @@ mod tests {
         let words = format!("loadgen run {target} -c 1 --ratio set=1 --keys 100 {more}");
         let cli = Cli::try_parse_from(words.split_whitespace()).unwrap();
         let Command::Run(flags) = cli.command else { panic!("{words}") };
-        let plan = Plan { answer_limit: LIMIT, ..flags.load.plan(&flags.target, Vec::new()) };
+        let plan = Plan { answer_limit: LIMIT, ..flags.load.plan(&flags.aim.target(), Vec::new()) };
         run(&plan, &mut |_| ()).unwrap()
     }
 

@@ -9,6 +9,8 @@ use super::Measured;
 use super::plan::{Length, Plan};
 use super::tally::Tally;
 use crate::clock::SECOND;
+use crate::error::LoadError;
+use crate::keys::Dist;
 use crate::mix::Op;
 
 /// What one run measured. Times are microseconds unless the name says otherwise.
@@ -55,7 +57,7 @@ pub(crate) struct Errors {
     pub(crate) lost: u64,
     /// No answer until 10 s after the last one and the end; their age then is among the latencies.
     pub(crate) unanswered: u64,
-    /// Due in an open loop, but no connection had room until 10 s after the end; or the rest of a
+    /// Due in an open loop, but no connection had room until well after the end; or the rest of a
     /// run by count that got no answer for 10 s.
     pub(crate) unsent: u64,
     pub(crate) disconnects: u64,
@@ -98,6 +100,13 @@ pub(crate) struct Generator {
     pub(crate) crowded: u64,
 }
 
+impl Errors {
+    fn in_words(&self) -> String {
+        let first = self.first.as_deref().unwrap_or("no answer came");
+        format!("{} errors, the first: {}", self.total, first.trim_end())
+    }
+}
+
 impl Percentiles {
     fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
@@ -127,7 +136,7 @@ impl Report {
             crowded: tally.crowded,
         };
         let reasons = if plan.rate.is_some() { reasons(&generator) } else { Vec::new() };
-        Self {
+        let mut report = Self {
             target: plan.target.to_string(),
             ratio: plan.mix.text(),
             model: if plan.rate.is_some() { "open" } else { "closed" },
@@ -149,9 +158,40 @@ impl Report {
             own_cpu_us_per_operation: per(measured.own_cpu),
             server_cpu_us_per_operation: (!plan.pids.is_empty()).then(|| per(measured.server_cpu)),
             generator,
-            valid: reasons.is_empty(),
+            valid: false,
             reasons,
+        };
+        report.reasons.extend(report.shortfall());
+        report.valid = report.reasons.is_empty();
+        report
+    }
+
+    /// How the load that was carried falls short of the one asked for.
+    fn shortfall(&self) -> Option<String> {
+        let Errors { total, unsent, .. } = self.errors;
+        let reached = self.operations_per_second;
+        // A stall delays some sends; a rate that is too high delays most.
+        let is_jammed = self.generator.crowded > self.operations / 2;
+        match self.rate {
+            Some(rate) if unsent > 0 || is_jammed && reached < RATE_SHARE_MIN * rate as f64 => {
+                Some(format!(
+                    "{reached:.0} of {rate} requests a second were answered, {unsent} were never \
+                     sent: lower --rate, or raise -c or -P"
+                ))
+            }
+            _ => (total > 0).then(|| self.errors.in_words()),
         }
+    }
+
+    /// Whether the run of `plan` has failed, for the exit code.
+    pub(crate) fn outcome(&self, plan: &Plan) -> Result<(), LoadError> {
+        let errors = &self.errors;
+        let has_gaps = plan.dist == Dist::Sequence && errors.total > 0;
+        let is_cut_short = matches!(plan.length, Length::Requests(_)) && errors.unsent > 0;
+        if self.operations == 0 || has_gaps || is_cut_short || errors.target_gone {
+            return Err(LoadError::Runtime(errors.in_words()));
+        }
+        self.shortfall().map(LoadError::Invalid).map_or(Ok(()), Err)
     }
 
     /// A table for people.
@@ -299,6 +339,8 @@ fn reasons(generator: &Generator) -> Vec<String> {
     reasons
 }
 
+/// The part of `--rate` below which it was not kept.
+const RATE_SHARE_MIN: f64 = 0.9;
 /// How late one send in a hundred may be by the generator's own fault.
 const LAG_MAX_US: u64 = 1000;
 /// CPU of a thread above which it may have had no time to be punctual.

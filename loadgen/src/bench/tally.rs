@@ -105,6 +105,10 @@ impl Tally {
         }
         match answer {
             Answer::Done | Answer::Value(_) => {}
+            Answer::Absent if matches!(flight.op, Op::Set | Op::Increment) => {
+                let text = b"a write was answered with 'not found': is this the port for keys?";
+                return self.fault(Answer::Refused(text));
+            }
             Answer::Absent => self.misses += 1,
             other => return self.fault(other),
         }
@@ -242,11 +246,11 @@ mod tests {
     #[test]
     fn answers_of_one_moment_are_recorded_together_and_apart_by_kind() {
         let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, false);
-        for (due, op) in [(0, Op::Get), (0, Op::Set), (0, Op::Get), (50_000, Op::Get)] {
+        for (due, op) in [(0, Op::Get), (0, Op::Delete), (0, Op::Get), (50_000, Op::Get)] {
             tally.note(&flight(due, due, op), Answer::Absent, 100_000);
         }
         tally.settle(100_000);
-        assert_eq!((tally.latency[0].len(), tally.latency[1].len()), (3, 1));
+        assert_eq!((tally.latency[0].len(), tally.latency[3].len()), (3, 1));
         assert_eq!((tally.latency[0].min(), tally.latency[0].max()), (50, 100));
         assert_eq!(tally.misses, 4);
     }
@@ -256,6 +260,13 @@ mod tests {
         let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, true);
         tally.note(&flight(1_000_000, 3_000_000, Op::Set), Answer::Done, 4_000_000);
         assert_eq!((tally.latency[1].max(), tally.service[1].max()), (3001, 1000));
+    }
+
+    #[test]
+    fn a_write_that_finds_nothing_was_not_stored() {
+        let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, false);
+        tally.note(&flight(1, 1, Op::Set), Answer::Absent, 2);
+        assert_eq!((tally.misses, tally.refused), (0, 1));
     }
 
     #[test]

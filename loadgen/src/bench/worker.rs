@@ -154,7 +154,9 @@ impl<'a, P: Protocol> Worker<'a, P> {
                 self.tally.say("no answer came any more");
                 break;
             }
-            self.send_due(now)?;
+            if self.sending(now) {
+                self.send_due(now)?;
+            }
             self.reconnect(now)?;
             wait(
                 &mut self.poll,
@@ -224,11 +226,14 @@ impl<'a, P: Protocol> Worker<'a, P> {
     }
 
     /// Whether anything is still to be sent. What an open loop was due to send in the window it
-    /// sends behind its end, too, if connections were full; but not for ever.
+    /// sends behind its end, too, if connections were full; but for no longer than it lasted.
     fn sending(&self, now: u64) -> bool {
         let end = match &self.schedule {
             Some(schedule) if schedule.due() >= self.window.end => return false,
-            Some(_) => self.window.end.saturating_add(self.plan.answer_limit),
+            Some(_) => {
+                let Window { start, end } = self.window;
+                end.saturating_add((end - start).min(self.plan.answer_limit))
+            }
             None => self.window.end,
         };
         now < end && self.budget > 0
@@ -367,10 +372,9 @@ impl<'a, P: Protocol> Worker<'a, P> {
         if matches!(self.plan.length, Length::Requests(_)) {
             self.tally.unsent = self.budget;
         }
-        let Some(schedule) = &mut self.schedule else { return };
-        while self.window.end < u64::MAX && schedule.due() < self.window.end {
-            schedule.advance();
-            self.tally.unsent += 1;
+        if let (Some(schedule), Length::Time(_)) = (&self.schedule, &self.plan.length) {
+            let Window { start, end } = self.window;
+            self.tally.unsent = schedule.due_before(end) - schedule.due_before(start);
         }
     }
 }

@@ -1,0 +1,46 @@
+//! Command lines as those type them who are used to `redis-benchmark`.
+
+use std::ffi::OsString;
+
+use clap::Args;
+
+use crate::target::{Kind, Target};
+
+/// A target by `-h` and `-p`.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub(crate) struct HostAndPort {
+    /// In place of a target: the host of a server that speaks Redis' protocol
+    #[arg(short, long, default_value = "127.0.0.1", conflicts_with = "target")]
+    host: String,
+    /// In place of a target: its port
+    #[arg(short, long, default_value_t = 7379, conflicts_with = "target")]
+    port: u16,
+    /// Print help
+    #[arg(long, action = clap::ArgAction::Help)]
+    help: Option<bool>,
+}
+
+impl HostAndPort {
+    pub(crate) fn target(&self) -> Target {
+        let Self { host, port, .. } = self;
+        let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
+        let host = if is_bare_ipv6 { &format!("[{host}]") } else { host };
+        Target { kind: Kind::Resp, authority: format!("{host}:{port}"), password: None }
+    }
+}
+
+/// Makes `--help` of a `-h` that no host follows, and `run` the command where flags come first.
+pub(crate) fn spelt_out(mut words: Vec<OsString>) -> Vec<OsString> {
+    let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
+    for at in 1..words.len() {
+        if words[at] == "-h" && words.get(at + 1).is_none_or(is_flag) {
+            words[at] = "--help".into();
+        }
+    }
+    let is_own = |word: &OsString| ["--help", "--version", "-V"].iter().any(|own| word == own);
+    if words.get(1).is_some_and(|first| is_flag(first) && !is_own(first)) {
+        words.insert(1, "run".into());
+    }
+    words
+}
