@@ -13,11 +13,11 @@ use super::status::MemberStatus;
 
 /// What is answered under every name: counts alone, for health checks, and for Prometheus behind a
 /// proxy that passes on the name by which it was asked.
-const OPEN: [&str; 3] = ["/livez", "/readyz", "/metrics"];
+pub(super) const PROBES: [&str; 3] = ["/livez", "/readyz", "/metrics"];
 
 /// What browsers say of themselves. A page can change some of it, but leave out no language.
-const OF_BROWSERS: [HeaderName; 4] =
-    [ACCEPT_LANGUAGE, ORIGIN, REFERER, HeaderName::from_static("sec-fetch-site")];
+const OF_BROWSERS: [HeaderName; 4] = [ACCEPT_LANGUAGE, ORIGIN, REFERER, FETCH_SITE];
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// What `/etc/hosts` calls 127.0.0.1 and ::1 on usual systems. Nobody can register these names.
 const LOOPBACK: [&str; 6] = [
@@ -29,21 +29,34 @@ const LOOPBACK: [&str; 6] = [
     "ip6-loopback",
 ];
 
-/// Refuses a request that names no host, and one of a browser that names a strange one. Known are
-/// IP addresses, names of loopback and of this machine, and those that members were given.
-pub(super) fn refusal<B>(request: &Request<B>, members: &[MemberStatus]) -> Option<Reply> {
+/// Refuses a request that does not name one host.
+pub(super) fn missing<B>(request: &Request<B>) -> Option<Reply> {
     let mut lines = request.headers().get_all(HOST).iter();
-    let host = match (lines.next(), lines.next()) {
-        (None, _) if request.version() < Version::HTTP_11 => return None,
-        (Some(host), None) => host.to_str().ok(),
-        _ => None,
+    let is_well = match (lines.next(), lines.next()) {
+        (None, _) => request.version() < Version::HTTP_11,
+        (Some(host), second) => host.to_str().is_ok() && second.is_none(),
     };
-    let Some(host) = host else {
-        return Some(problem(StatusCode::BAD_REQUEST, "send one Host header"));
-    };
+    (!is_well).then(|| problem(StatusCode::BAD_REQUEST, "send one Host header"))
+}
+
+/// Whether a page has sent it that is not this door's own. No page can set any of these headers.
+pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    match (text(FETCH_SITE), text(ORIGIN)) {
+        // Right also behind a proxy that changes `Host`, but sent only to HTTPS and loopback.
+        (Some(site), _) => site != "same-origin",
+        (None, Some(origin)) => origin.split_once("://").is_none_or(|at| Some(at.1) != text(HOST)),
+        (None, None) => false,
+    }
+}
+
+/// Refuses a request of a browser that names a strange host. Known are IP addresses, names of
+/// loopback and of this machine, and those that members were given.
+pub(super) fn strange<B>(request: &Request<B>, members: &[MemberStatus]) -> Option<Reply> {
+    let host = request.headers().get(HOST)?.to_str().unwrap_or_default();
     // A path that is a whole address says it before the header does (RFC 9112, 3.2.2).
     let host = request.uri().authority().map_or(host, Authority::as_str);
-    let open = OPEN.contains(&request.uri().path()) || !is_of_browser(request.headers());
+    let open = PROBES.contains(&request.uri().path()) || !is_of_browser(request.headers());
     if open || is_known(host, members) {
         return None;
     }
@@ -109,7 +122,8 @@ mod tests {
         for host in hosts {
             request = request.header(HOST, *host);
         }
-        let refusal = refusal(&request.body(()).unwrap(), &[member]);
+        let request = request.body(()).unwrap();
+        let refusal = missing(&request).or_else(|| strange(&request, &[member]));
         refusal.map_or(200, |reply| reply.status().as_u16())
     }
 
@@ -126,7 +140,7 @@ mod tests {
             for path in [members, "/version", "/v1/node", "/v1/cluster/prometheus-sd"] {
                 assert_eq!(get(path, host), 403, "{host} {path}");
             }
-            for path in OPEN {
+            for path in PROBES {
                 assert_eq!(get(path, host), 200, "{host} {path}");
             }
         }
@@ -144,6 +158,20 @@ mod tests {
         for header in OF_BROWSERS {
             assert_eq!(get((header, "x")), 403);
         }
+    }
+
+    #[test]
+    fn only_the_doors_own_page_is_of_its_origin() {
+        let crosses = |origin, site: Option<&str>| {
+            let lines = [(HOST, "node:7381"), (ORIGIN, origin)].into_iter();
+            let lines = lines.chain(site.map(|site| (FETCH_SITE, site)));
+            is_cross_origin(&lines.map(|(name, text)| (name, text.parse().unwrap())).collect())
+        };
+        assert!(
+            !crosses("http://node:7381", None) && !crosses("https://proxy", Some("same-origin"))
+        );
+        assert!(crosses("http://node:8080", None) && crosses("null", None));
+        assert!(crosses("https://node:7381", Some("same-site")));
     }
 
     #[test]

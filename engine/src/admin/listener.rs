@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::access::Access;
 use super::idle::{Exchange, IdleStream};
 use super::limits::Limits;
 use super::metrics::Metrics;
@@ -35,6 +36,21 @@ const HEAD_BYTES_MAX: usize = 32 << 10;
 
 /// How long to wait when the system has no more sockets to give.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Where the listener is, and who is answered there.
+#[derive(Debug)]
+pub struct Door {
+    /// Bound already.
+    pub listener: TcpListener,
+    /// Who is answered.
+    pub access: Access,
+}
+
+impl From<TcpListener> for Door {
+    fn from(listener: TcpListener) -> Self {
+        Self { listener, access: Access::default() }
+    }
+}
 
 /// A running admin listener. Dropping it stops it too, without waiting.
 #[derive(Debug)]
@@ -60,12 +76,12 @@ impl AdminHandle {
 ///
 /// If the system refuses a thread, an event queue, or the listener itself.
 pub fn start(
-    listener: TcpListener,
+    door: impl Into<Door>,
     view: Arc<View>,
     requests: Arc<Requests>,
     metrics: Metrics,
 ) -> io::Result<AdminHandle> {
-    start_with(listener, view, requests, metrics, Limits::default())
+    start_with(door, view, requests, metrics, Limits::default())
 }
 
 /// Starts the listener.
@@ -74,12 +90,13 @@ pub fn start(
 ///
 /// If the system refuses a thread, an event queue, or the listener itself.
 pub fn start_with(
-    listener: TcpListener,
+    door: impl Into<Door>,
     view: Arc<View>,
     requests: Arc<Requests>,
     metrics: Metrics,
     limits: Limits,
 ) -> io::Result<AdminHandle> {
+    let Door { listener, access } = door.into();
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = {
@@ -88,7 +105,7 @@ pub fn start_with(
     };
     let (stop, stopped) = watch::channel(());
     let metrics = Arc::new(metrics);
-    let context = Context { view, requests, metrics, limits, stopped };
+    let context = Context { access, view, requests, metrics, limits, stopped };
     let thread = std::thread::Builder::new()
         .name("admin".into())
         .spawn(move || runtime.block_on(context.accept_until_stopped(listener)))?;
@@ -98,6 +115,7 @@ pub fn start_with(
 /// What every connection shares.
 #[derive(Clone)]
 struct Context {
+    access: Access,
     view: Arc<View>,
     requests: Arc<Requests>,
     metrics: Arc<Metrics>,
@@ -126,8 +144,8 @@ impl Context {
                     refuse(&stream);
                     complaints.say(format_args!("too many connections, refused one"));
                 }
-                Some(Ok((stream, _))) => {
-                    connections.spawn(self.clone().serve(stream));
+                Some(Ok((stream, from))) => {
+                    connections.spawn(self.clone().serve(stream, from.ip()));
                 }
                 Some(Err(error)) => {
                     complaints.say(format_args!("cannot accept: {error}"));
@@ -142,16 +160,18 @@ impl Context {
         }
     }
 
-    fn answer(&self, request: &Request<Incoming>) -> Reply {
-        routes::answer(request, &self.view, &self.requests, &self.metrics)
+    fn answer(&self, request: &Request<Incoming>, from: IpAddr) -> Reply {
+        let refusal = self.access.refusal(request, from, &self.view.status().members);
+        refusal
+            .unwrap_or_else(|| routes::answer(request, &self.view, &self.requests, &self.metrics))
     }
 
-    async fn serve(self, stream: TcpStream) {
+    async fn serve(self, stream: TcpStream, from: IpAddr) {
         let exchange = Arc::new(Exchange::default());
         let stream = IdleStream::new(stream, self.limits, Arc::clone(&exchange));
         let answer = service_fn(|request: Request<Incoming>| {
             exchange.begin();
-            let reply = self.answer(&request);
+            let reply = self.answer(&request, from);
             std::future::ready(Ok::<_, std::convert::Infallible>(reply))
         });
         // The stream limits heads: hyper's own limit also ends connections between requests.

@@ -1,7 +1,6 @@
 //! Which path answers what. No I/O: a request's head and a status go in, a reply comes out.
 
 use hyper::body::Body;
-use hyper::header::ORIGIN;
 use hyper::{Method, Request, StatusCode};
 use piccolo_schema::key_slot::slot_of;
 use serde::{Deserialize, Serialize};
@@ -16,7 +15,7 @@ use super::requests::{AdminRequest, Requests};
 use super::status::{MemberState, RangeStatus, Status};
 use super::verdict::Verdict;
 use super::view::View;
-use super::{discovery, host, recovery};
+use super::{discovery, host, page, recovery};
 
 /// Bytes of a request's body at most. No path takes one; this much is let pass unread.
 pub const BODY_BYTES_MAX: u64 = 1 << 10;
@@ -45,7 +44,7 @@ pub struct LocateReply {
     pub client: Option<String>,
 }
 
-/// Answers one request.
+/// Answers one request that was let in.
 pub fn answer(
     request: &Request<impl Body>,
     view: &View,
@@ -55,11 +54,7 @@ pub fn answer(
     if request.body().size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX) {
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "no path here takes a body: send none");
     }
-    let status = &view.status();
-    if let Some(refusal) = host::refusal(request, &status.members) {
-        return refusal;
-    }
-    if let Some(reply) = change(request, status, requests) {
+    if let Some(reply) = change(request, &view.status(), requests) {
         return reply;
     }
     let Some(reply) = show(request.uri().path(), request.uri().query(), view, metrics) else {
@@ -87,9 +82,8 @@ fn change(request: &Request<impl Body>, status: &Status, requests: &Requests) ->
     if request.method().as_str() != method {
         return Some(method_not_allowed(method));
     }
-    if request.headers().contains_key(ORIGIN) {
-        // A page in a browser on this machine could otherwise do so.
-        let detail = format!("not from a page in a browser: use `{command}`");
+    if host::is_cross_origin(request.headers()) {
+        let detail = format!("not from a page of another site: use `{command}`");
         return Some(problem(StatusCode::FORBIDDEN, &detail));
     }
     Some(match (member, path) {
@@ -104,6 +98,7 @@ fn change(request: &Request<impl Body>, status: &Status, requests: &Requests) ->
 fn show(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) -> Option<Reply> {
     let (ok, status) = (StatusCode::OK, &view.status());
     Some(match path {
+        "/" => page::reply(),
         "/livez" => json(ok, &json!({ "live": true })),
         "/readyz" => ready(status),
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),

@@ -352,7 +352,7 @@ fn only_the_dead_are_removed() {
 }
 
 #[test]
-fn a_page_in_a_browser_cannot_make_a_node_leave_or_remove_one() {
+fn a_page_of_another_site_cannot_make_a_node_leave_or_remove_one() {
     let admin = Admin::start(Limits::default());
     for request in [
         "POST /v1/node/leave",
@@ -373,7 +373,7 @@ fn a_page_in_a_browser_cannot_make_a_node_leave_or_remove_one() {
 fn what_is_not_there_is_a_problem() {
     let admin = Admin::start(Limits::default());
     for (method, path, status) in [
-        ("GET", "/", 404),
+        ("POST", "/", 405),
         ("GET", "/v1/cluster/", 404),
         ("POST", "/nowhere", 404),
         ("POST", "/livez", 405),

@@ -32,6 +32,15 @@ pub enum CliError {
         /// Whether the port is known to be closed, which means that no node runs there.
         closed: bool,
     },
+    /// No node answers at any of several addresses.
+    #[error("cannot reach any node: {}", .silences.join("; "))]
+    NoneAnswers {
+        /// Each address with what came of it.
+        silences: Vec<String>,
+    },
+    /// Chance would decide which node leaves.
+    #[error("several nodes are named: give --admin the address of the one that shall leave")]
+    SeveralToLeave,
     /// Something answers there, but not as a node's admin listener does.
     #[error("{address} does not answer as a node's admin listener: {what} (use --admin ADDR)")]
     NotANode {
@@ -201,6 +210,7 @@ impl CliError {
             Self::AddressInUse { .. }
             | Self::CannotListen { .. }
             | Self::PortsEnd { .. }
+            | Self::SeveralToLeave
             | Self::NobodyToAsk => 2,
             Self::Disk { error, .. } if !error.may_pass() => 2,
             Self::Import(error) => error.exit_code(),

@@ -5,10 +5,12 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::deadline::Deadline;
 use super::error::CliError;
+use super::nodes::Nodes;
+use crate::admin::Token;
 
 /// Bytes of an answer at most. The ring of 256 nodes takes some 2 MiB.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -25,21 +27,23 @@ pub struct HttpResponse {
     pub body: Vec<u8>,
 }
 
-/// Asks for `path` and reads the JSON that comes back.
+/// Asks any of the nodes for `path` and reads the JSON that comes back.
 ///
 /// # Errors
 ///
 /// Nobody there, no answer within `patience`, a status other than 200, or something else than
 /// the JSON expected.
 pub fn get<T: DeserializeOwned>(
-    address: &str,
+    nodes: &Nodes,
     path: &str,
     patience: Duration,
 ) -> Result<T, CliError> {
-    let answer = exchange("GET", address, path, patience)?;
-    let body = accepted(address, answer, 200)?;
-    serde_json::from_slice(&body)
-        .map_err(|error| not_a_node(address, format!("unexpected JSON: {error}")))
+    nodes.any(|address| {
+        let answer = exchange_with(nodes.token.as_ref(), "GET", address, path, patience)?;
+        let body = accepted(address, answer, 200)?;
+        serde_json::from_slice(&body)
+            .map_err(|error| not_a_node(address, format!("unexpected JSON: {error}")))
+    })
 }
 
 /// Posts to `path`, where the node shall answer 202.
@@ -47,8 +51,8 @@ pub fn get<T: DeserializeOwned>(
 /// # Errors
 ///
 /// As [`get`].
-pub fn post(address: &str, path: &str, patience: Duration) -> Result<(), CliError> {
-    accepted(address, exchange("POST", address, path, patience)?, 202).map(drop)
+pub fn post(nodes: &Nodes, path: &str, patience: Duration) -> Result<(), CliError> {
+    change("POST", nodes, path, patience)
 }
 
 /// Asks to delete what is at `path`, where the node shall answer 202.
@@ -56,8 +60,17 @@ pub fn post(address: &str, path: &str, patience: Duration) -> Result<(), CliErro
 /// # Errors
 ///
 /// As [`get`].
-pub fn delete(address: &str, path: &str, patience: Duration) -> Result<(), CliError> {
-    accepted(address, exchange("DELETE", address, path, patience)?, 202).map(drop)
+pub fn delete(nodes: &Nodes, path: &str, patience: Duration) -> Result<(), CliError> {
+    change("DELETE", nodes, path, patience)
+}
+
+/// Tells one node alone: one that gives no answer may have done it.
+fn change(method: &str, nodes: &Nodes, path: &str, patience: Duration) -> Result<(), CliError> {
+    if nodes.are_several() {
+        get::<IgnoredAny>(nodes, "/version", patience)?;
+    }
+    let answer = exchange_with(nodes.token.as_ref(), method, nodes.current(), path, patience)?;
+    accepted(nodes.current(), answer, 202).map(drop)
 }
 
 /// Sends one request and reads its answer, whatever its status.
@@ -71,13 +84,24 @@ pub fn exchange(
     path: &str,
     patience: Duration,
 ) -> Result<HttpResponse, CliError> {
+    exchange_with(None, method, address, path, patience)
+}
+
+fn exchange_with(
+    token: Option<&Token>,
+    method: &str,
+    address: &str,
+    path: &str,
+    patience: Duration,
+) -> Result<HttpResponse, CliError> {
     let deadline = Deadline::after(patience);
     let unreachable = |error: io::Error| unreachable(address, &error);
     let mut stream = connect(address, deadline).map_err(unreachable)?;
     // Whatever the operator calls the node, it knows its own address.
     let host = stream.peer_addr().map_err(unreachable)?;
+    let proof = token.map_or_else(String::new, |of| format!("authorization: {}\r\n", of.bearer()));
     let request = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\
+        "{method} {path} HTTP/1.1\r\nhost: {host}\r\n{proof}connection: close\r\n\
          content-length: 0\r\n\r\n"
     );
     // A node that goes while it answers is a node that cannot be reached.

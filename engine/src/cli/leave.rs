@@ -33,6 +33,9 @@ pub struct LeaveFlags {
 /// the answer cannot be written.
 pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = &flags.ask.admin;
+    if admin.are_several() {
+        return Err(CliError::SeveralToLeave);
+    }
     let table = flags.ask.output == Output::Table;
     let mut status: Status = http::get(admin, "/v1/node", http::PATIENCE)?;
     http::post(admin, "/v1/node/leave", http::PATIENCE)?;

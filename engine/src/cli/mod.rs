@@ -20,6 +20,7 @@ pub mod leave;
 pub mod locate;
 pub mod members;
 pub mod moves;
+pub mod nodes;
 pub mod recover;
 pub mod remove;
 pub mod ring;
@@ -33,14 +34,10 @@ mod units;
 use std::ffi::OsStr;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
-use piccolo_program::value::is_host_and_port;
 
 use crate::config::ServeFlags;
 
 pub use error::CliError;
-
-/// Where a node's admin listener is unless told otherwise.
-const ADMIN_DEFAULT: &str = "127.0.0.1:7381";
 
 /// A distributed key:value store that speaks Redis
 #[derive(Parser, Debug)]
@@ -100,10 +97,9 @@ pub enum Command {
 /// Whom to ask, and how to show the answer.
 #[derive(Args, Debug, Clone)]
 pub struct AskFlags {
-    /// Admin address of the node to ask
-    #[arg(long, env = "PICCOLO_ADMIN", value_name = "ADDR", default_value = ADMIN_DEFAULT,
-          value_parser = admin_address)]
-    pub admin: String,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub admin: nodes::Nodes,
     /// How to show the answer
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub output: Output,
@@ -125,11 +121,6 @@ pub fn help_of(first: Option<&OsStr>) -> String {
     let command = first.and_then(|first| cli.find_subcommand(first));
     command
         .map_or("piccolo --help".into(), |command| format!("piccolo {} --help", command.get_name()))
-}
-
-fn admin_address(text: &str) -> Result<String, &'static str> {
-    let fits = is_host_and_port(text);
-    fits.then(|| text.into()).ok_or("write HOST:PORT, such as 127.0.0.1:7381")
 }
 
 /// Writes `value` as JSON on lines of its own.

@@ -11,8 +11,10 @@ use piccolo_schema::ids::Slot;
 use serde::Serialize;
 
 use super::error::CliError;
+use super::nodes::Nodes;
 use super::table::Table;
 use super::{AskFlags, Output, http, terminal, write_json};
+use crate::admin::health::ClusterReply;
 use crate::admin::routes::RingReply;
 use crate::admin::status::{MemberState, MemberStatus, SlotRangeStatus, Status};
 
@@ -42,7 +44,7 @@ struct NodeShare {
     slots_desired: u32,
     /// Slots that it does lead.
     slots_led: u32,
-    /// Keys in them; none if it could not be asked from here.
+    /// Keys in them; none if it does not answer.
     keys: Option<u64>,
 }
 
@@ -56,7 +58,10 @@ pub fn run(flags: &AskFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let slots: Vec<SlotRangeStatus> = http::get(&flags.admin, "/v1/cluster/slots", http::PATIENCE)?;
     let members: Vec<MemberStatus> =
         http::get(&flags.admin, "/v1/cluster/members", http::PATIENCE)?;
-    let keys = |member: &MemberStatus| keys_of(member);
+    let cluster: ClusterReply = http::get(&flags.admin, "/v1/cluster", http::PATIENCE)?;
+    let told =
+        |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
+    let keys = |member: &MemberStatus| keys_of(member).or_else(|| told(&member.name));
     let view = RingView { nodes: shares(&ring, &slots, &members, keys), ring, slots };
     match flags.output {
         Output::Json => write_json(out, &view),
@@ -66,9 +71,9 @@ pub fn run(flags: &AskFlags, out: &mut dyn Write) -> Result<(), CliError> {
 }
 
 /// Keys of a member, if its admin listener can be reached from here. On another machine the
-/// same address may be another node's: only its own id counts.
+/// same address may be another node's: only its own id counts, and no token is sent there.
 fn keys_of(member: &MemberStatus) -> Option<u64> {
-    let status: Status = http::get(&member.admin, "/v1/node", KEYS_PATIENCE).ok()?;
+    let status: Status = http::get(&Nodes::at(&member.admin), "/v1/node", KEYS_PATIENCE).ok()?;
     (status.id == member.id).then(|| status.keys())
 }
 

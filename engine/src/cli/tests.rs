@@ -15,7 +15,7 @@ use crate::shard::Shared;
 const SHORT: Duration = Duration::from_millis(50);
 
 pub(super) fn ask(admin: &str, output: Output) -> AskFlags {
-    AskFlags { admin: admin.into(), output }
+    AskFlags { admin: nodes::Nodes::at(admin), output }
 }
 
 pub(super) fn status() -> Status {
@@ -116,6 +116,23 @@ fn nobody_there_is_said_with_what_to_do() {
 }
 
 #[test]
+fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
+    let (address, _handle, requests) = node(status());
+    let behind_nobody = |second: &str| {
+        let mut flags = ask(&nobody(), Output::Table);
+        flags.admin.addresses.push(second.into());
+        flags
+    };
+    assert!(shown(|out| members::run(&behind_nobody(&address), out)).contains("anna"));
+    let flags = leave::LeaveFlags { ask: behind_nobody(&address), wait: 0 };
+    assert_eq!(leave::run(&flags, &mut Vec::new()).unwrap_err().exit_code(), 2);
+    http::post(&flags.ask.admin, "/v1/cluster/moves/pause", http::PATIENCE).unwrap();
+    assert_eq!([requests.pop(), requests.pop()], [Some(AdminRequest::PauseMoves(true)), None]);
+    let error = members::run(&behind_nobody(&nobody()), &mut Vec::new()).unwrap_err();
+    assert_eq!(error.to_string().matches("connection refused").count(), 2, "{error}");
+}
+
+#[test]
 fn silence_is_not_waited_for_longer_than_patience() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -151,7 +168,8 @@ fn an_answer_without_end_is_cut_off() {
 #[test]
 fn a_refusal_is_told_in_the_nodes_words() {
     let (address, _handle, _requests) = node(status());
-    let error = http::get::<Status>(&address, "/nowhere", http::PATIENCE).unwrap_err();
+    let error =
+        http::get::<Status>(&nodes::Nodes::at(&address), "/nowhere", http::PATIENCE).unwrap_err();
     assert_eq!(
         error.to_string(),
         format!("{address} refused with status 404: no such path: /nowhere")

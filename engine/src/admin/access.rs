@@ -1,0 +1,99 @@
+//! Who is answered at the admin door.
+
+use std::net::IpAddr;
+
+use hyper::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
+use hyper::{Request, StatusCode};
+
+use super::host::{self, PROBES};
+use super::reply::{Reply, problem};
+use super::status::MemberStatus;
+use super::token::Token;
+
+/// By default this machine alone is answered, and is asked for nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Access {
+    /// What everybody has to show, on this machine too.
+    pub token: Option<Token>,
+    /// Whether `/livez`, `/readyz` and `/metrics` answer everybody.
+    pub open_probes: bool,
+}
+
+impl Access {
+    /// What a request from this address is told in place of its answer.
+    pub(super) fn refusal<B>(
+        &self,
+        request: &Request<B>,
+        from: IpAddr,
+        members: &[MemberStatus],
+    ) -> Option<Reply> {
+        let path = request.uri().path();
+        if let Some(refusal) = host::missing(request) {
+            return Some(refusal);
+        }
+        match &self.token {
+            _ if self.open_probes && PROBES.contains(&path) => None,
+            // The page holds no data, and has to ask for the token.
+            Some(_) if path == "/" => None,
+            // Under any name: a strange page does not have the token.
+            Some(token) => unauthorized(request, token),
+            None if from.to_canonical().is_loopback() => host::strange(request, members),
+            None => {
+                let detail = "this is told on the node's own machine alone: ask there, or start \
+                              the node with --admin-token FILE";
+                Some(problem(StatusCode::FORBIDDEN, detail))
+            }
+        }
+    }
+}
+
+fn unauthorized<B>(request: &Request<B>, token: &Token) -> Option<Reply> {
+    let detail = match request.headers().get(AUTHORIZATION).map(HeaderValue::to_str) {
+        Some(Ok(given)) if token.is_in(given) => return None,
+        Some(_) => "this is not the token that the node's --admin-token had at its start",
+        None => "a token is needed: give --admin-token FILE, or `Authorization: Bearer TOKEN`",
+    };
+    let mut reply = problem(StatusCode::UNAUTHORIZED, detail);
+    let challenge = HeaderValue::from_static("Bearer realm=\"piccolo\"");
+    reply.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    Some(reply)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ELSEWHERE: &str = "192.0.2.1";
+
+    /// Those of the page, a probe and the API.
+    fn statuses(access: &Access, from: &str, authorization: &str) -> [u16; 3] {
+        ["/", "/metrics", "/v1/node/leave"].map(|path| {
+            let request = Request::get(path).header("host", "localhost");
+            let request = request.header(AUTHORIZATION, authorization).body(()).unwrap();
+            let refusal = access.refusal(&request, from.parse().unwrap(), &[]);
+            refusal.map_or(200, |reply| reply.status().as_u16())
+        })
+    }
+
+    #[test]
+    fn a_token_is_asked_of_everybody() {
+        let token = Token::parse(b"0123456789abcdef").ok();
+        let mut access = Access { token, open_probes: false };
+        for from in ["127.0.0.1", ELSEWHERE] {
+            assert_eq!(statuses(&access, from, "bearer  0123456789abcdef"), [200; 3]);
+            for wrong in ["", "Bearer 0123", "Bearer 0123456789abcdeF", "Basic 0123456789abcdef"] {
+                assert_eq!(statuses(&access, from, wrong), [200, 401, 401], "{wrong}");
+            }
+        }
+        access.open_probes = true;
+        assert_eq!(statuses(&access, ELSEWHERE, ""), [200, 200, 401]);
+    }
+
+    #[test]
+    fn without_a_token_other_machines_get_the_probes_at_most() {
+        let access = Access { token: None, open_probes: true };
+        assert_eq!(statuses(&access, ELSEWHERE, ""), [403, 200, 403]);
+        assert_eq!(statuses(&access, "::ffff:127.0.0.1", ""), [200; 3]);
+        assert_eq!(statuses(&Access::default(), ELSEWHERE, ""), [403; 3]);
+    }
+}

@@ -1,0 +1,25 @@
+//! The page at `/`: one document that loads nothing else, and asks the admin API for all it shows.
+
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
+
+use super::reply::{Reply, text};
+
+/// Each part uses only those before it.
+const SCRIPT: &str = concat!(
+    include_str!("page/elements.js"),
+    include_str!("page/pictures.js"),
+    include_str!("page/panels.js"),
+    include_str!("page/main.js"),
+);
+
+pub(super) fn reply() -> Reply {
+    let document = include_str!("page/index.html")
+        .replace("/* style */", include_str!("page/style.css"))
+        .replace("/* script */", SCRIPT);
+    let mut reply = text("text/html; charset=utf-8", document);
+    // In a frame of another site its buttons could be pressed unawares. The rest of the policy
+    // stands in the document, where this part has no effect.
+    let policy = HeaderValue::from_static("frame-ancestors 'none'");
+    reply.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
+    reply
+}

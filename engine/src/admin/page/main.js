@@ -1,0 +1,142 @@
+// Asks the node once a second, and does what the operator says.
+
+const ASK_EVERY_MILLIS = 1_000;
+const PATIENCE_MILLIS = 5_000;
+const HISTORY_MILLIS = 300_000;
+
+// What the node said last, its load over time, the member picked out, the key looked for.
+const page = { seen: null, samples: [], chosen: null, located: null };
+
+// Paths are relative, so that a proxy may put the page under any prefix.
+async function ask(path, method = "GET") {
+  const token = sessionStorage.getItem("token");
+  const headers = token ? { authorization: `Bearer ${token}` } : {};
+  const signal = AbortSignal.timeout(PATIENCE_MILLIS);
+  const answer = await fetch(`v1/${path}`, { method, headers, signal }).catch(() => {
+    throw new Error("This node does not answer");
+  });
+  if (answer.ok) return answer.json();
+  const { detail = `Status ${answer.status}` } = await answer.json().catch(() => ({}));
+  throw Object.assign(new Error(detail), { status: answer.status });
+}
+
+async function survey() {
+  const paths = ["", "/health", "/members", "/slots", "/events"].map((path) => `cluster${path}`);
+  const answers = await Promise.all([...paths, "node/slowlog"].map((path) => ask(path)));
+  const [cluster, health, all, present, events, slowlog] = answers;
+  // The ring is large, and seldom changes.
+  const known = page.seen?.ring;
+  const ring = known?.digest === cluster.ring_digest ? known : await ask("cluster/ring");
+  const next = ring.ranges.map((range) => ({ ...range, leader: range.owners[0] }));
+  const members = all.filter(({ state }) => state !== "left");
+  return { cluster, health, members, ring, present, next, events, slowlog };
+}
+
+function remember(seen) {
+  const loads = seen.cluster.nodes.flatMap(({ load }) => load ?? []);
+  const worst = (field) => Math.max(0, ...loads.map((load) => load[field]));
+  const [at, rate] = [Date.now(), sum(loads, (load) => load.commands_per_second)];
+  page.samples = page.samples.filter((sample) => at - sample.at < HISTORY_MILLIS);
+  page.samples.push({ at, rate, p50: worst("p50_micros"), p99: worst("p99_micros") });
+  page.seen = seen;
+  if (!seen.members.some(({ name }) => name === page.chosen)) page.chosen = null;
+}
+
+function draw() {
+  const { seen, samples, chosen, located } = page;
+  drawLoad(seen, samples);
+  drawMembers(seen, chosen);
+  drawRing(seen, chosen, located);
+  drawLocated(seen, located);
+  drawMoves(seen.cluster.moves);
+  drawDisk(seen.cluster.disk);
+  drawHistory(seen);
+}
+
+function drawSilence({ message }) {
+  const texts = [`${message}. The page goes on asking.`];
+  if (page.seen) {
+    const { members, cluster } = page.seen;
+    const others = members.filter(({ name }) => name !== cluster.seen_by).map((of) => of.admin);
+    texts.push(`Below is what it said at ${new Date(page.samples.at(-1).at).toLocaleString()}.`);
+    if (others.length) texts.push(`Others have this page, too: ${others.slice(0, 5).join(", ")}`);
+  }
+  drawVerdict("UNKNOWN", texts);
+}
+
+async function watch() {
+  try {
+    remember(await survey());
+    drawHealth(page.seen);
+    draw();
+    byId("cluster").className = "";
+  } catch (error) {
+    if (error.status === 401) return askForToken();
+    drawSilence(error);
+    byId("cluster").className = "stale";
+  }
+  byId("verdict").hidden = false;
+  byId("cluster").hidden = !page.seen;
+  setTimeout(watch, ASK_EVERY_MILLIS);
+}
+
+function askForToken() {
+  document.title = "Piccolo";
+  show("refusal", sessionStorage.getItem("token") && "This is not the node's token.");
+  sessionStorage.removeItem("token");
+  byId("verdict").hidden = byId("cluster").hidden = true;
+  byId("login").hidden = false;
+  byId("token").focus();
+}
+
+// Nothing is changed but through this question.
+function confirmChange(deed, consequence, method, path) {
+  show("asked", `${deed}?`);
+  show("consequence", consequence);
+  show("failure");
+  show("yes", deed.split(" ")[0]);
+  byId("yes").onclick = () =>
+    ask(path, method).then(closeQuestion, ({ message }) => show("failure", prose(message)));
+  byId("question").showModal();
+}
+
+const closeQuestion = () => byId("question").close();
+byId("no").onclick = closeQuestion;
+
+byId("login").onsubmit = (event) => {
+  event.preventDefault();
+  // What no header can carry is in no token, either.
+  sessionStorage.setItem("token", byId("token").value.trim().replace(/[^ -~]/g, "?"));
+  byId("login").reset();
+  byId("login").hidden = true;
+  watch();
+};
+
+byId("locate").onsubmit = async (event) => {
+  event.preventDefault();
+  const key = encodeURIComponent(byId("key").value);
+  const failed = ({ message }) => ({ failure: message });
+  page.located = key ? await ask(`cluster/ring/locate?key=${key}`).catch(failed) : null;
+  draw();
+};
+
+byId("pause").onclick = () => {
+  const [verb, consequence] = page.seen.cluster.moves.paused
+    ? ["Resume", "Slots go on to where they belong, in the whole cluster."]
+    : ["Pause", "Slots wait in the whole cluster, but for those whose keys could be lost."];
+  confirmChange(`${verb} moves`, consequence, "POST", `cluster/moves/${verb.toLowerCase()}`);
+};
+
+byId("members").onclick = ({ target }) => {
+  const { choose, remove } = target.closest("button")?.dataset ?? {};
+  if (choose) {
+    page.chosen = choose === page.chosen ? null : choose;
+    draw();
+  } else if (remove) {
+    const consequence = "It is given up for good. Keys of which it has the only copy are lost.";
+    const path = `cluster/members/${encodeURIComponent(remove)}`;
+    confirmChange(`Remove ${remove}`, consequence, "DELETE", path);
+  }
+};
+
+watch();

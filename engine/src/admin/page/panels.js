@@ -1,0 +1,122 @@
+// Each part of the page, drawn from what the node said last.
+
+const LIST_ROWS_SHOWN = 6;
+// Each colour goes with a sign and a word.
+const SIGNS = { good: "\u25cf", warn: "\u25b2", bad: "\u2715" };
+const TONES = { OK: "good", alive: "good", well: "good", DOWN: "bad", dead: "bad", failing: "bad" };
+const toneOf = (state) => TONES[state] ?? "warn";
+const badge = (state) =>
+  html("span", { class: `state ${toneOf(state)}` }, `${SIGNS[toneOf(state)]} ${state}`);
+
+function drawVerdict(state, texts) {
+  document.title = `${state} - Piccolo`;
+  byId("verdict").className = `card ${toneOf(state)}`;
+  show("state", badge(state));
+  show("findings", texts.map((text) => html("li", {}, prose(text))));
+}
+
+function drawHealth({ cluster, health }) {
+  const texts = health.findings.map((finding) => finding.text);
+  drawVerdict(health.state, health.state === "OK" ? ["All is well.", ...texts] : texts);
+  const id = cluster.cluster?.slice(0, 8) ?? "not found yet";
+  show("origin", `Cluster ${id}, as ${cluster.seen_by} sees it`);
+}
+
+function drawLoad({ cluster: { nodes, copies }, members }, samples) {
+  const totals = {
+    "Nodes up": `${nodes.length} of ${members.length}`,
+    "Operations/s": count(samples.at(-1).rate),
+    "Worst p99": latency(samples.at(-1).p99),
+    "Keys": count(sum(nodes, (node) => node.keys)),
+    "Memory": bytes(sum(nodes, (node) => node.memory_used_bytes)),
+    "Copies wanted": count(copies),
+  };
+  show("totals", Object.entries(totals).map((one) => html("div", { class: "card" }, fact(one))));
+  show("rate", chart(samples, { rate: "\u2014 all nodes" }, count));
+  show("latency", chart(samples, { p99: "\u2014 p99", p50: "\u00b7\u00b7\u00b7 p50" }, latency));
+}
+
+function drawMembers({ cluster, members, present, next }, chosen) {
+  const row = (member) => {
+    const node = cluster.nodes.find(({ name }) => name === member.name);
+    const [now, then] = [present, next].map((of) => percent(shareOf(ledBy(of, member.name))));
+    const share = now === then ? now : `${now} \u2192 ${then}`;
+    return [nameCell(member, chosen), stateCell(member), share, ...(node ? nodeCells(node) : [])];
+  };
+  const heads = ["Node", "State", "Share", "Keys", "Memory", "Ops/s", "p99", "Clients"];
+  show("members", tableParts(heads, members.map(row)));
+}
+
+function nameCell({ name, client, zone }, chosen) {
+  const swatch = html("span", { class: "swatch", style: `background: ${colourOf(name)}` });
+  const choice = { class: "member", "data-choose": name, "aria-pressed": name === chosen };
+  const where = html("span", { class: "soft" }, ` ${client} ${zone}`);
+  return [html("button", choice, swatch, name), where];
+}
+
+function stateCell({ name, state }) {
+  const removal = { "data-remove": name, "aria-label": `Remove ${name}` };
+  return [badge(state), state === "dead" && html("button", removal, "Remove")];
+}
+
+function nodeCells({ keys, memory_used_bytes: used, memory_limit_bytes: limit, load }) {
+  const held = [count(keys), limit ? `${bytes(used)} of ${bytes(limit)}` : bytes(used)];
+  if (!load) return held;
+  const { commands_per_second: rate, p99_micros: p99, connections } = load;
+  return [...held, count(rate), latency(p99), count(connections)];
+}
+
+function drawRing(seen, chosen, located) {
+  const live = seen.members.filter(({ state }) => !["dead", "stopped"].includes(state));
+  show("ring", ringPicture(seen, chosen ? [chosen] : live.map(({ name }) => name), located?.slot));
+}
+
+function drawLocated({ present, next, members }, located) {
+  if (!located) return show("located");
+  const { key, slot, failure } = located;
+  if (failure) return show("located", facts({ Failed: failure }));
+  const holds = ({ first, last }) => first <= slot && slot <= last;
+  const leader = members.find(({ name }) => name === present.find(holds)?.leader);
+  show("located", facts({
+    "Key": html("code", {}, key),
+    "Slot": String(slot),
+    "Leader": leader ? `${leader.name} at ${leader.client}` : "none",
+    "Belongs on": next.find(holds)?.owners.join(", "),
+  }));
+}
+
+function drawMoves({ paused, slots_done: done, slots_left: left, bytes_done, seconds_left }) {
+  const far = `${count(done)} of ${count(done + left)} slots moved, ${bytes(bytes_done)} sent`;
+  const rest = seconds_left && !paused ? `, about ${duration(seconds_left)} left` : "";
+  show("moves", paused && badge("paused"), left ? `${far}${rest}.` : "None under way.");
+  Object.assign(byId("progress"), { hidden: !left, max: done + left || 1, value: done });
+  show("pause", paused ? "Resume moves" : "Pause moves");
+}
+
+function drawDisk(disk) {
+  if (!disk) return show("disk", facts({ Log: prose("none; `--data-dir` keeps keys on disk") }));
+  show("disk", facts({
+    State: badge(disk.state),
+    Log: bytes(disk.log_bytes),
+    Free: bytes(disk.free_bytes),
+    Directory: html("code", {}, disk.directory),
+  }));
+}
+
+function drawList(id, heads, rows) {
+  if (!rows.length) return show(id, html("p", { class: "soft" }, "Nothing so far."));
+  const table = (some) => html("table", {}, tableParts(heads, some));
+  const older = rows.slice(LIST_ROWS_SHOWN);
+  const more = html("details", {}, html("summary", {}, `${older.length} older`), table(older));
+  show(id, table(rows.slice(0, LIST_ROWS_SHOWN)), older.length && more);
+}
+
+function drawHistory({ events, slowlog }) {
+  drawList("events", ["When", "What"], events.map((of) => [ago(of.seconds_ago), of.text]));
+  const row = ({ unix_millis, micros, command, client }) => [
+    ago((Date.now() - unix_millis) / 1000),
+    html("span", { class: "figure" }, latency(micros)),
+    [html("code", {}, command), " ", html("span", { class: "soft" }, client)],
+  ];
+  drawList("slowlog", ["When", "Took", "Last command"], slowlog.map(row));
+}

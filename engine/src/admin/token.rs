@@ -1,0 +1,83 @@
+//! The secret that opens an admin door, as a node and the commands read it from a file.
+
+use std::fmt;
+use std::fs::File;
+use std::hint::black_box;
+use std::io::Read;
+use std::path::Path;
+
+/// A shorter one could be guessed.
+const BYTES_MIN: usize = 16;
+const FILE_BYTES_MAX: usize = 1 << 10;
+
+const MAKE: &str = "`(umask 077; openssl rand -hex 16 >FILE)` makes one";
+
+/// One word of printable ASCII, which any header can carry.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token(String);
+
+impl Token {
+    /// Reads it from its file.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with the file, in words that show nothing of its content.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+            .map_err(|error| format!("{error}: name the file that holds the token; {MAKE}"))?;
+        Self::parse(&bytes)
+    }
+
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(format!("longer than {FILE_BYTES_MAX} bytes: is it the right file?"));
+        }
+        let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+        let word = text.ok_or("it has to be saved as UTF-8")?.trim_start_matches('\u{feff}').trim();
+        if word.len() < BYTES_MIN || !word.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!("a token is one word of {BYTES_MIN} or more ASCII signs; {MAKE}"));
+        }
+        Ok(Self(word.to_owned()))
+    }
+
+    /// The value of an `Authorization` header.
+    pub(crate) fn bearer(&self) -> String {
+        format!("Bearer {}", self.0)
+    }
+
+    /// Whether such a value has this token. The time taken does not tell how much of it is right.
+    pub(super) fn is_in(&self, authorization: &str) -> bool {
+        let (scheme, given) = authorization.split_once(' ').unwrap_or_default();
+        let given = given.trim();
+        let pairs = given.bytes().zip(self.0.bytes());
+        let difference = pairs.fold(0, |bits, (one, other)| black_box(bits | (one ^ other)));
+        scheme.eq_ignore_ascii_case("bearer") && given.len() == self.0.len() && difference == 0
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token(..)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_works_as_editors_save_it_or_the_cause_is_named() {
+        let token = Token::parse("\u{feff} 0123456789abcdef\r\n".as_bytes()).unwrap();
+        assert_eq!(token.bearer(), "Bearer 0123456789abcdef");
+        for (bytes, cause) in [
+            (&b""[..], "16 or more"),
+            (b"0123456789abcdef\nsecond", "one word"),
+            (b"\xff\xfea\0b\0", "UTF-8"),
+            (&[b'a'; 2000], "the right file"),
+        ] {
+            assert!(Token::parse(bytes).unwrap_err().contains(cause), "{cause}");
+        }
+    }
+}
