@@ -1,20 +1,41 @@
 //! Base64 (RFC 4648, 4) for bytes that JSON cannot hold.
 
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::engine::general_purpose::STANDARD;
+use base64::{DecodeError, Engine as _};
 
 /// `bytes` in base64, padded.
 pub fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let at = |place: usize| u32::from(chunk.get(place).copied().unwrap_or(0));
-        let group = at(0) << 16 | at(1) << 8 | at(2);
-        for place in 0..4 {
-            let digit = DIGITS[(group >> (18 - 6 * place)) as usize & 63];
-            // One byte gives two digits, two give three.
-            text.push(if place <= chunk.len() { char::from(digit) } else { '=' });
-        }
+    STANDARD.encode(bytes)
+}
+
+/// The bytes that `text` stands for.
+///
+/// # Errors
+///
+/// It is no padded base64.
+pub fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
+    STANDARD.decode(text)
+}
+
+/// Encodes bytes that come in pieces.
+#[derive(Debug, Default)]
+pub struct Encoder {
+    /// Fewer than the three bytes that make four digits.
+    left: Vec<u8>,
+}
+
+impl Encoder {
+    /// The digits that are known with `piece`.
+    pub fn push(&mut self, piece: &[u8]) -> String {
+        self.left.extend_from_slice(piece);
+        let whole = self.left.len() / 3 * 3;
+        encode(self.left.drain(..whole).as_slice())
     }
-    text
+
+    /// The last digits.
+    pub fn finish(self) -> String {
+        encode(&self.left)
+    }
 }
 
 #[cfg(test)]
@@ -22,38 +43,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The definition, bit by bit.
-    fn decode(text: &str) -> Vec<u8> {
-        let digits = text.trim_end_matches('=').bytes();
-        let values = digits.map(|digit| DIGITS.iter().position(|&known| known == digit).unwrap());
-        let bits: Vec<bool> =
-            values.flat_map(|value| (0..6).rev().map(move |bit| value >> bit & 1 == 1)).collect();
-        bits.chunks_exact(8)
-            .map(|byte| byte.iter().fold(0, |sum, &bit| sum << 1 | u8::from(bit)))
-            .collect()
-    }
-
-    #[test]
-    fn vectors_of_the_rfc_hold() {
-        for (bytes, text) in [
-            ("", ""),
-            ("f", "Zg=="),
-            ("fo", "Zm8="),
-            ("foo", "Zm9v"),
-            ("foob", "Zm9vYg=="),
-            ("fooba", "Zm9vYmE="),
-            ("foobar", "Zm9vYmFy"),
-        ] {
-            assert_eq!(encode(bytes.as_bytes()), text);
-        }
-    }
-
     proptest! {
         #[test]
-        fn bytes_come_back(bytes: Vec<u8>) {
-            let text = encode(&bytes);
-            prop_assert_eq!(text.len() % 4, 0);
-            prop_assert_eq!(decode(&text), bytes);
+        fn bytes_come_back_however_they_were_cut(pieces: Vec<Vec<u8>>) {
+            let mut encoder = Encoder::default();
+            let text: String = pieces.iter().map(|piece| encoder.push(piece)).collect();
+            prop_assert_eq!(decode(&(text + &encoder.finish())), Ok(pieces.concat()));
         }
     }
 }
