@@ -66,6 +66,7 @@ struct Report {
   p50Micros @18 :UInt32;
   p99Micros @19 :UInt32;
   connections @20 :UInt32;
+  ails @21 :Bool;          # its disk is so bad that others are to lead its slots
 }
 
 struct Support {

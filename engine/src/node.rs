@@ -5,11 +5,14 @@
 
 mod action;
 mod advice;
+mod ailment;
 mod departure;
 mod lives;
 mod majority;
+mod observed;
 mod progress;
 mod readiness;
+mod register;
 mod reports;
 mod review;
 mod seats;
@@ -21,22 +24,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_gossip::{
-    Action as GossipAction, Answer, Beat, Event, Gossip, Keys, Member, Reject, RemoveError, State,
+    Action as GossipAction, Answer, Beat, Event, Gossip, Keys, Member, Reject, RemoveError, Roster,
+    State,
 };
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::shard::{Control, Members, Wish};
+use crate::shard::{Calls, Control, Members, Wish};
 use crate::support::{Bonds, Heartbeat, Heartbeats};
 
+use ailment::Ailment;
 use lives::Lives;
 use majority::Majority;
+use register::Register;
 use reports::Reports;
 use seats::Seats;
 use warnings::Warnings;
 
 pub use action::{NodeAction, Stop};
+pub use observed::Observed;
 pub use progress::{Moved, Progress, ToMove};
+pub use register::Keeps;
 
 /// How long wishes must have been the same before slots move by them.
 const QUIET: Duration = Duration::from_secs(2);
@@ -52,25 +60,8 @@ const TICK: Duration = Duration::from_millis(100);
 pub struct NodeConfig {
     /// How long a dead member keeps its place on the ring.
     pub down_grace: Duration,
-    /// Whether what the node holds outlives it.
-    pub has_disk: bool,
-}
-
-/// What the shards have come to, summed over them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Observed {
-    /// Slots that nobody is known to lead.
-    pub unrouted: u64,
-    /// Slots that this node should lead or hold, and does not yet.
-    pub missing: u64,
-    /// Slots without a majority of their copies that wait here for the others.
-    pub stranded: u64,
-    /// Replicas held.
-    pub replicas: u64,
-    /// Those of them of which nobody else has one.
-    pub sole: u64,
-    /// Clients that may have to hear where slots went before this node is gone.
-    pub visitors: u64,
+    /// What outlives the process.
+    pub keeps: Keeps,
 }
 
 /// One node of a cluster.
@@ -106,6 +97,8 @@ pub struct Node {
     stopped: bool,
     observed: Observed,
     reports: Reports,
+    register: Register,
+    ailment: Ailment,
 }
 
 impl Node {
@@ -136,7 +129,26 @@ impl Node {
             stopped: false,
             observed: Observed::default(),
             reports: Reports::default(),
+            register: Register::default(),
+            ailment: Ailment::default(),
         }
+    }
+
+    /// Has it come back into the cluster that its directory names, if that names one.
+    pub fn resume(&mut self, roster: &Roster, now: Moment) {
+        if roster.cluster.is_some() {
+            self.register = Register::resume(roster.clone());
+            self.gossip.resume(roster.clone(), now);
+            for listed in &roster.members {
+                self.lives.see(&listed.name, listed.id, false);
+            }
+        }
+    }
+
+    /// The roster of this number is on disk.
+    pub fn roster_written(&mut self, now: Moment, number: u64) {
+        self.stale |= self.register.confirm(number);
+        self.pump(now);
     }
 
     /// This node.
@@ -228,6 +240,8 @@ impl Node {
     /// Tells what the shards have come to.
     pub fn observe(&mut self, now: Moment, observed: Observed) {
         self.observed = observed;
+        self.register.is_resuming &= observed.unrouted > 0;
+        self.observe_disk(now);
         let inside = self.gossip.cluster().is_some() && !self.leaving;
         if inside && self.gossip.me().said == State::Joining {
             let knows_all = observed.unrouted == 0;
@@ -243,7 +257,10 @@ impl Node {
     /// cluster was gone before it gave any slot away, and the others must begin without it.
     fn creator_is_lost(&mut self, now: Moment) -> bool {
         let serves = |m: &Member| m.state.is_live() && m.said != State::Joining;
-        if self.gossip.members().any(serves) || !self.members.majority {
+        if self.gossip.members().any(serves)
+            || !self.members.majority
+            || self.members.roll.calls != Calls::Never
+        {
             self.unserved_since = None;
             return false;
         }
@@ -301,7 +318,7 @@ impl Node {
     fn take_event(&mut self, now: Moment, event: Event) {
         match event {
             Event::Entered { cluster, created } => {
-                let how = if created && !self.config.has_disk { "created" } else { "entered" };
+                let how = if created && !self.register.is_resuming { "created" } else { "entered" };
                 self.entered = Some(now);
                 self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
                 self.actions
@@ -346,7 +363,8 @@ impl Node {
                 self.tell_of_two_clusters(now, || advice::disputed(cluster, by, name.as_deref()));
             }
             Event::ForeignSeed { cluster, by } => {
-                self.tell_of_two_clusters(now, || advice::foreign_seed(cluster, by));
+                let keeps = self.config.keeps;
+                self.tell_of_two_clusters(now, || advice::foreign_seed(cluster, by, keeps));
             }
             Event::Fatal(fatal) => self.actions.push_back(NodeAction::Stop(Stop::Fatal(fatal))),
         }

@@ -34,7 +34,7 @@ fn printed(arguments: &str, environment: &[(&str, &str)]) -> String {
 #[test]
 fn what_is_wrong_ends_it_with_one_line_and_code_2() {
     assert!(refusal("serve", &[]).starts_with("say --create"));
-    assert!(refusal("serve --join 127.0.0.1:1 --data-dir x", &[]).starts_with("--data-dir: "));
+    assert!(refusal("serve --join 127.0.0.1:1 --data-dir ~/x", &[]).starts_with("--data-dir: "));
     assert!(refusal("serve --create --replicas 6", &[]).contains("give 1 to 5 copies"));
     assert!(refusal("serve --create --shards x", &[]).starts_with("invalid value 'x'"));
     assert_eq!(

@@ -152,6 +152,15 @@ pub enum Fatal {
         /// Members that there are.
         members: usize,
     },
+    /// This node was alone by its roster, and its cluster has other members.
+    #[error(
+        "this node's directory is from before its cluster had other members, such as the one at \
+         {by}: start it with --join {by}, and without --create"
+    )]
+    Outdated {
+        /// Who told of them.
+        by: SocketAddr,
+    },
     /// Seeds are members of different clusters.
     #[error("--join names members of two clusters, {:?} at {} and {:?} at {}: say which one this \
              node is for", clusters[0], by[0], clusters[1], by[1])]

@@ -52,6 +52,9 @@ impl Gossip {
     /// The cluster to name in a join; [`ClusterId::NONE`] while none is heard of, or two, or one
     /// that does not stand, for as long as another one may answer.
     pub(crate) fn wanted(&self, now: Moment) -> ClusterId {
+        if let Some(resumption) = &self.resumption {
+            return resumption.roster.cluster;
+        }
         let choice = self.chosen(now).filter(|choice| {
             let patient = choice.rank.stands || now.since(choice.since) >= self.config.create_wait;
             choice.rival.is_none() && patient
@@ -111,6 +114,9 @@ impl Gossip {
         cluster: ClusterId,
         stands: bool,
     ) -> bool {
+        if self.shuns(cluster, by) {
+            return false;
+        }
         let rank = Rank { named: self.seeds.contains(&by), stands };
         let chosen = self.chosen(now);
         match chosen.filter(|choice| choice.cluster != cluster) {

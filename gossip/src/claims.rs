@@ -84,7 +84,7 @@ impl Gossip {
     /// Takes in a name never heard before. One that left is not taken in: nodes that forget it at
     /// different times would remind each other for ever.
     fn meet(&mut self, now: Moment, teller: NodeId, claim: Member) {
-        if claim.state == State::Left && claim.said == State::Left {
+        if claim.may_be_forgotten() {
             return;
         }
         if !self.table.has_room(self.config.members_max) {
@@ -129,7 +129,7 @@ impl Gossip {
     }
 
     /// Says our last word once more.
-    fn remind(&mut self, now: Moment) {
+    pub(crate) fn remind(&mut self, now: Moment) {
         self.rumors.add(&self.name, self.id);
         self.arm_gossip(now);
     }

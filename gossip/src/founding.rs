@@ -188,6 +188,11 @@ impl Gossip {
         if self.expect == 0 || now.since(since) < self.config.create_wait || self.has_chosen(now) {
             return false;
         }
+        // One that comes back from its disk is about to enter its cluster by itself.
+        let resumes = |of: &Founder| of.join.expect == 0 && of.join.wanted.is_some();
+        if self.founding.founders.values().any(resumes) {
+            return false;
+        }
         let opened = self.open_ballot(now);
         let proposed = self.propose();
         if let Some(cluster) = self.decided() {
@@ -246,7 +251,7 @@ impl Gossip {
     }
 
     /// Enters the cluster that was decided, and lets the founders in at once.
-    fn found_cluster(&mut self, now: Moment, cluster: ClusterId) {
+    pub(crate) fn found_cluster(&mut self, now: Moment, cluster: ClusterId) {
         let founders = self.founding.undecided(cluster);
         self.enter(now, cluster);
         self.merge(now, self.id, founders.clone(), Source::News);

@@ -22,6 +22,7 @@ use crate::patience::Patience;
 use crate::probe::Probing;
 use crate::reject::Reject;
 use crate::report::Report;
+use crate::resumption::Resumption;
 use crate::seal::{Keys, Seal};
 use crate::stats::Stats;
 use crate::suspicion::Suspicions;
@@ -121,6 +122,9 @@ pub struct Gossip {
     pub(crate) trials: Trials,
     /// The cluster that this node wants into, before it is in one.
     pub(crate) choice: Option<Choice>,
+    /// The cluster of its last life, until it is in it again; and whether it was alone there.
+    pub(crate) resumption: Option<Resumption>,
+    pub(crate) resumed_alone: bool,
     pub(crate) foreign: Foreign,
     /// Digest of the table when it was last compared, until it has stood still since we came in.
     pub(crate) unsettled: Option<u64>,
@@ -185,6 +189,8 @@ impl Gossip {
             founding: Founding::default(),
             trials: Trials::default(),
             choice: None,
+            resumption: None,
+            resumed_alone: false,
             foreign: Foreign::default(),
             stats: Stats::default(),
             report: Report::default(),
@@ -334,29 +340,6 @@ impl Gossip {
         }
     }
 
-    /// Says that this node is about to leave, so that others take over what it does. It stays a
-    /// member until [`left`](Self::left). `returns`: it will be started anew in a moment, so that
-    /// its place may be kept; who has said so may still say that it will not.
-    pub fn leave(&mut self, now: Moment, returns: bool) {
-        let me = self.me();
-        if me.said < State::Leaving || (me.said == State::Leaving && me.returns && !returns) {
-            let claim = Member { returns, ..me.clone() };
-            self.say(now, claim, State::Leaving);
-        }
-    }
-
-    /// Says good-bye in eight datagrams at once and stops. Where all of them are lost, this node
-    /// will be held dead instead.
-    pub fn left(&mut self, now: Moment) {
-        if self.phase == Phase::Member {
-            self.speak(now, State::Left);
-            self.say_good_bye();
-        } else if let (Phase::Seeking { .. }, Some(choice)) = (self.phase, self.choice.take()) {
-            self.renounce(choice);
-        }
-        self.phase = Phase::Stopped;
-    }
-
     pub(crate) fn is_us(&self, name: &str) -> bool {
         self.name == name
     }
@@ -396,6 +379,7 @@ impl Gossip {
         self.timers.set(Timer::Retry, now + self.config.dead_retry);
         let created = cluster == self.own_cluster;
         self.event(Event::Entered { cluster, created });
+        self.recall(now);
     }
 
     /// A random part of a time.

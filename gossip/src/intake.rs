@@ -121,6 +121,10 @@ impl Gossip {
         from: SocketAddr,
         message: Message,
     ) -> Result<(), Reject> {
+        self.stop_if_outdated(from, &message.updates);
+        if self.phase == Phase::Stopped {
+            return Ok(());
+        }
         if let Err(reject) = self.check_addressee(message.to) {
             if !matches!(message.body, Body::Ping(_)) {
                 return Err(reject);

@@ -46,6 +46,7 @@ impl Gossip {
         self.want_seeds();
         self.drop_silent(now);
         self.found_step(now);
+        self.resume_step(now);
         if self.cluster.is_some() {
             return;
         }
@@ -58,12 +59,18 @@ impl Gossip {
         self.timers.set(Timer::Join, now + next);
     }
 
-    /// Asks everybody who may know of a cluster.
-    pub(crate) fn send_joins(&mut self, now: Moment) {
+    /// Of everybody who may know of a cluster.
+    pub(crate) fn addresses_to_ask(&self) -> Vec<SocketAddr> {
         let mut addresses: Vec<_> = self.seeds.clone();
-        addresses.extend(self.founding.addresses());
+        addresses.extend(self.founding.addresses().chain(self.former_addresses()));
         addresses.sort_unstable();
         addresses.dedup();
+        addresses
+    }
+
+    /// Asks them.
+    pub(crate) fn send_joins(&mut self, now: Moment) {
+        let mut addresses = self.addresses_to_ask();
         let wanted = self.wanted(now);
         if let Some(choice) = self.chosen(now) {
             addresses.retain(|address| *address != choice.by);
@@ -129,6 +136,7 @@ impl Gossip {
             Some(_) | None => {}
         }
         self.trials.end(id);
+        self.resumed_alone = false;
         self.merge(now, id, vec![claim], Source::News);
         self.send_table((from, id), &Body::Welcome);
         Ok(())
@@ -160,7 +168,7 @@ impl Gossip {
 
     /// Takes in that a cluster did not. One that we only heard of in passing does not stop us.
     pub(crate) fn refused(&mut self, now: Moment, (from, id): (SocketAddr, NodeId), why: Refusal) {
-        let asked = self.seeds.contains(&from) || self.founding.addresses().any(|it| it == from);
+        let asked = self.addresses_to_ask().contains(&from);
         match why {
             Refusal::NameTaken(_) | Refusal::Version(_) if !asked => self.choice = None,
             Refusal::NameTaken(by) => self.fatal(Fatal::NameTaken { by }),

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::net::SocketAddr;
 
+use piccolo_schema::features;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::NAME_BYTES_MAX;
 use piccolo_schema::time::Moment;
@@ -101,14 +102,31 @@ impl Member {
         (self.state, self.said) == (State::Left, State::Left) && self.returns
     }
 
+    /// Whether it keeps its entries over its restarts.
+    pub fn has_disk(&self) -> bool {
+        self.features & features::DATA_DIRECTORY != 0
+    }
+
+    /// Whether it may hold entries: it may run, or has stopped with them on its disk.
+    pub fn may_hold(&self) -> bool {
+        self.state != State::Left || self.has_stopped() && self.has_disk()
+    }
+
+    /// Whether it has said good-bye, and nobody has to wait for it.
+    pub(crate) fn may_be_forgotten(&self) -> bool {
+        self.said == State::Left && !self.may_hold()
+    }
+
     /// How this claim stands to another about the same name: by life, then by whether that life is
-    /// over, then by incarnation, then by state. Of two lives with equal generations the higher
-    /// id counts as the later.
+    /// over and its disk given up, then by incarnation, then by state. Of two lives with equal
+    /// generations the higher id counts as the later.
     pub(crate) fn standing(&self, other: &Self) -> Ordering {
         self.life(other)
             .then((self.state == State::Left).cmp(&(other.state == State::Left)))
+            .then(other.may_hold().cmp(&self.may_hold()))
             .then(self.incarnation.cmp(&other.incarnation))
             .then(self.state.cmp(&other.state))
+            .then(other.may_be_forgotten().cmp(&self.may_be_forgotten()))
     }
 
     /// How the life that this claim is about stands to that of another.

@@ -21,20 +21,21 @@ pub enum RemoveError {
 
 impl Gossip {
     /// Ends the life of a dead member for good: under its id it is never a member again, and if it
-    /// comes back after all it is told so and stops. Its name is free.
+    /// comes back after all it is told so and stops. Its name is free. One that has stopped with a
+    /// disk is waited for like a dead one, and so can be removed, too.
     ///
     /// # Errors
     ///
     /// Why not; nothing changed then.
     pub fn remove(&mut self, now: Moment, name: &str) -> Result<(), RemoveError> {
         let member = self.table.get(name).ok_or(RemoveError::Unknown)?;
-        match member.state {
-            State::Dead => {}
+        // That its last word is no good-bye tells a removal from one.
+        let claim = match member.state {
+            State::Dead => Member { state: State::Left, ..member.clone() },
+            State::Left if member.may_hold() => Member { said: State::Leaving, ..member.clone() },
             State::Left => return Err(RemoveError::Gone),
             _ => return Err(RemoveError::Live),
-        }
-        // What it said last stays: that tells a removal from a good-bye.
-        let claim = Member { state: State::Left, ..member.clone() };
+        };
         self.mark(now, claim);
         Ok(())
     }

@@ -39,6 +39,8 @@ pub struct Report {
     pub loading: bool,
     /// What is wrong with its disk: 0 nothing, 1 late, 2 full, 3 failing.
     pub disk_trouble: u8,
+    /// Whether its disk is so bad that others are to lead its slots.
+    pub ails: bool,
     /// None from a version that does not tell it.
     pub load: Option<Load>,
 }
@@ -65,6 +67,7 @@ impl Report {
     pub(crate) fn write(self, mut to: report::Builder<'_>) {
         to.set_pauses(self.pauses);
         to.set_ready(self.ready);
+        to.set_ails(self.ails);
         to.set_led(self.led);
         to.set_short(self.short);
         to.set_stranded(self.stranded);
@@ -92,6 +95,7 @@ impl Report {
         Self {
             pauses: from.get_pauses(),
             ready: from.get_ready(),
+            ails: from.get_ails(),
             led: from.get_led(),
             short: from.get_short(),
             stranded: from.get_stranded(),
@@ -125,6 +129,7 @@ pub(crate) mod tests {
         Report {
             pauses: u32::MAX,
             ready: true,
+            ails: true,
             led: u16::MAX,
             short: u16::MAX,
             stranded: u16::MAX,

@@ -119,7 +119,7 @@ impl Table {
 /// Who said good-bye is forgotten by each node at its own time, and not compared; who was removed
 /// is never forgotten.
 fn is_compared(member: &Member) -> bool {
-    member.state != State::Left || member.said != State::Left
+    !member.may_be_forgotten()
 }
 
 /// The range that a name falls into.
@@ -137,7 +137,7 @@ fn digest(member: &Member) -> u64 {
     hash.take(&member.id.0.to_le_bytes());
     hash.take(&member.generation.to_le_bytes());
     hash.take(&member.incarnation.to_le_bytes());
-    hash.take(&[member.state as u8]);
+    hash.take(&[member.state as u8 + u8::from(member.has_stopped())]);
     hash.mixed()
 }
 

@@ -96,6 +96,16 @@ impl Placement {
         Self::compress(self.candidates.clone(), self.replicas, self.digest, owners_of)
     }
 
+    /// The same copies, led by one of those who are `spared` only where all owners are.
+    #[must_use]
+    pub fn sparing(&self, spared: &BTreeSet<NodeId>) -> Self {
+        let owners_of = |slot: Slot, owners: &mut Vec<NodeId>| {
+            owners.extend(self.owners(slot).iter().filter(|owner| !spared.contains(owner)));
+            owners.extend(self.owners(slot).iter().filter(|owner| spared.contains(owner)));
+        };
+        Self::compress(self.candidates.clone(), self.replicas, self.digest, owners_of)
+    }
+
     /// Puts runs of slots with equal owners together: a few hundred ranges stay in a processor's
     /// cache, 16384 lists of ids would not. `owners_of` adds the owners of a slot to a list.
     fn compress(

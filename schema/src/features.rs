@@ -26,5 +26,8 @@ pub const SHORT_CURSORS: u64 = 1 << 5;
 /// It makes room in slots that it leads, if told to evict, where a node with copies is full.
 pub const MAKES_ROOM: u64 = 1 << 6;
 
+/// It answers roll calls, and lets others lead for a node whose disk is bad.
+pub const ROLL_CALLS: u64 = 1 << 7;
+
 /// What this build can do.
-pub const SPOKEN: u64 = SHORT_HEARTBEATS | SHORT_CURSORS | MAKES_ROOM;
+pub const SPOKEN: u64 = SHORT_HEARTBEATS | SHORT_CURSORS | MAKES_ROOM | ROLL_CALLS;

@@ -152,8 +152,12 @@ impl World {
                 self.checkers.leads(slot, (probe.era, probe.term), life.node.me());
                 let leased = probe.leased_until > life.clock(self.time.now).moment;
                 if probe.serves && leased && !self.checkers.split {
-                    let other = serving.replace(host.index);
-                    assert!(other.is_none(), "hosts {other:?} and {} serve {slot}", host.index);
+                    let other = serving.replace((host.index, probe));
+                    assert!(
+                        other.is_none(),
+                        "two serve {slot}:\n{other:?}\n{serving:?}\n{}",
+                        self.describe()
+                    );
                 }
             }
             if slot.index() % 64 == sample {
@@ -251,7 +255,7 @@ impl World {
                 format!("slot {slot} at {me}: {probe:?}, wished for {owners:?}")
             }));
         }
-        for (host, said) in self.said.iter().rev().take(12).rev() {
+        for (host, said) in self.said.iter().rev().take(40).rev() {
             lines.push(format!("host {host} said: {said}"));
         }
         for (index, client) in self.clients.iter().enumerate() {

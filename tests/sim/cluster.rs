@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use piccolo_engine::node::{Node, NodeConfig, Observed};
+use piccolo_engine::node::{Keeps, Node, NodeConfig, Observed};
 use piccolo_engine::shard::{Control, MeshBatch, Shard, ShardConfig, Shared, StreamKey};
 use piccolo_gossip::{Config, Gossip, Keys, Me, Report, Start};
 use piccolo_schema::features;
@@ -15,6 +15,7 @@ use piccolo_schema::limits::PROTOCOL;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use rand::RngExt;
 
+use crate::drive::{Drive, Log};
 use crate::timeline::{LifeId, Timeline};
 
 /// Wall time when the world begins: some day in 2023.
@@ -33,6 +34,8 @@ pub struct Host {
     pub keys: Option<Keys>,
     /// Copies of each slot.
     pub replicas: usize,
+    /// Its directory, if it has one.
+    pub drive: Option<Drive>,
     /// Lives so far.
     pub lives: u64,
     /// Nothing runs before then.
@@ -42,7 +45,16 @@ pub struct Host {
 impl Host {
     /// A machine on which nothing runs yet.
     pub fn new(index: usize, shards: u16, keys: Option<Keys>, replicas: usize) -> Self {
-        Self { index, shards, life: None, keys, replicas, lives: 0, paused_until: Moment(0) }
+        Self {
+            index,
+            shards,
+            life: None,
+            keys,
+            replicas,
+            drive: None,
+            lives: 0,
+            paused_until: Moment(0),
+        }
     }
 
     /// Where other nodes reach it.
@@ -93,6 +105,7 @@ pub struct Life {
     pub seeds: Vec<SocketAddr>,
     /// When it was told to stop serving.
     pub stopping: Option<Moment>,
+    pub(crate) log: Option<Log>,
     /// Its clock is ahead of the world's by so many microseconds.
     epoch: u64,
     last: Observed,
@@ -135,7 +148,9 @@ impl Life {
         let shards = host.shards;
         // One of them speaks as nodes did before there were short heartbeats.
         let old = if host.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
-        let features = features::SPOKEN & !old;
+        let keeps = host.drive.as_ref().map_or(Keeps::Nothing, |drive| drive.keeps);
+        let disk = if keeps == Keeps::Keys { features::DATA_DIRECTORY } else { 0 };
+        let features = features::SPOKEN & !old | disk;
         let me = Me {
             name,
             id: me,
@@ -172,12 +187,24 @@ impl Life {
                 desk.shard.control(Control::Keys(keys.clone()));
             }
         }
-        let config = NodeConfig { has_disk: false, down_grace: Duration::from_secs(30) };
+        let config = NodeConfig { keeps, down_grace: Duration::from_secs(30) };
         let node = Node::new(config, gossip, moment);
         let id = LifeId { host: host.index, life: host.lives };
         let (stopping, last) = (None, Observed::default());
         let (node_at, misplaced) = (time.now, Cell::default());
-        Self { id, node, shards, shared, node_at, seeds, stopping, epoch, last, misplaced }
+        Self {
+            id,
+            node,
+            shards,
+            shared,
+            node_at,
+            seeds,
+            stopping,
+            log: None,
+            epoch,
+            last,
+            misplaced,
+        }
     }
 
     /// The time by this process's clocks.
@@ -197,15 +224,7 @@ impl Life {
 
     /// Tells the node what its shards have come to.
     pub fn observe(&mut self, now: Moment) {
-        let sum = |count: fn(&Shared) -> u64| self.shared.iter().map(count).sum::<u64>();
-        let observed = Observed {
-            unrouted: sum(|shared| shared.slots_unrouted.get()),
-            missing: sum(|shared| shared.slots_missing.get()),
-            stranded: sum(|shared| shared.slots_stranded.get()),
-            replicas: sum(|shared| shared.replicas.get()),
-            sole: sum(|shared| shared.slots_sole.get()),
-            visitors: 0,
-        };
+        let observed = Observed::of(&self.shared, 0);
         if observed != self.last {
             self.last = observed;
             self.node_at = now;

@@ -7,11 +7,13 @@
 pub mod checkers;
 pub mod client;
 pub mod cluster;
+pub mod drive;
 pub mod faults;
 pub mod history;
 pub mod linearizable;
 pub mod membership;
 pub mod network;
+mod operator;
 pub mod reply;
 pub mod seeds;
 pub mod sharing;

@@ -153,6 +153,11 @@ impl Sharing {
         Ok(crowded)
     }
 
+    /// Has new keys take the place of all that are in use.
+    pub fn retire(&mut self) {
+        self.places.clear();
+    }
+
     /// The slots of the keys in use.
     pub fn slots(&self) -> Vec<Slot> {
         self.places.iter().map(|key| slot_of(&name(*key))).collect()
@@ -166,8 +171,10 @@ impl Sharing {
 
 /// Errors that promise that nothing was done.
 fn is_refusal(text: &str) -> bool {
-    let promises = text.starts_with("CLUSTERDOWN ") || text.starts_with("BUSY ");
-    promises && text.contains("Nothing was changed")
+    let promises = text.starts_with("CLUSTERDOWN ")
+        || text.starts_with("BUSY ")
+        || text.starts_with("MISCONF ");
+    promises && text.contains("Nothing was changed") || text.starts_with("LOADING ")
 }
 
 fn encode(key: &[u8], action: Action) -> Vec<u8> {

@@ -84,6 +84,7 @@ impl World {
         for to in 0..count {
             self.send_batch(id, shard, to);
         }
+        self.feed_log(host, shard);
         self.take_shard_actions(id, shard);
         self.flush(id, shard);
         let pause = self.time.micros(10..=10 + TURN_MICROS_MAX);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use piccolo_engine::node::{NodeAction, Stop};
 use piccolo_engine::shard::Control;
-use piccolo_gossip::{Keys, RemoveError};
+use piccolo_gossip::Keys;
 use piccolo_schema::time::Moment;
 
 use crate::checkers::Checkers;
@@ -22,6 +22,14 @@ const CHECK: Duration = Duration::from_millis(100);
 
 /// Of clusters that have one.
 const KEY: &str = "00112233445566778899aabbccddeeff";
+
+/// One of a process.
+#[derive(Clone, Copy)]
+enum Thread {
+    Reactor,
+    Log,
+    Shard(usize),
+}
 
 /// Everything.
 #[derive(Debug)]
@@ -94,7 +102,12 @@ impl World {
     pub fn start(&mut self, host: usize, begin: &Begin) {
         assert!(self.hosts[host].life.is_none(), "host {host} runs already");
         self.hosts[host].lives += 1;
-        self.hosts[host].life = Some(Life::new(&mut self.time, &self.hosts[host], begin));
+        let mut life = Life::new(&mut self.time, &self.hosts[host], begin);
+        if let Some(drive) = &self.hosts[host].drive {
+            drive.disk.kill();
+            life.open(drive, self.time.now);
+        }
+        self.hosts[host].life = Some(life);
     }
 
     /// Ends a process at once: its memory is lost, its connections end.
@@ -105,44 +118,6 @@ impl World {
                 self.network.close(&mut self.time, *id, *end);
             }
         }
-    }
-
-    /// Asks a process to stop, as SIGTERM does: it will be started anew.
-    pub fn terminate(&mut self, host: usize) {
-        self.end(host, true);
-    }
-
-    /// Asks a process to leave for good, as `piccolo leave` does.
-    pub fn leave(&mut self, host: usize) {
-        self.end(host, false);
-    }
-
-    fn end(&mut self, host: usize, returns: bool) {
-        let now = self.time.now;
-        let life = self.life(host);
-        let moment = life.clock(now).moment;
-        life.node.leave(moment, returns);
-        self.take_node_actions(host);
-    }
-
-    /// Asks a node to give up a dead member for good, as `piccolo remove` does.
-    ///
-    /// # Errors
-    ///
-    /// Why it does not.
-    pub fn remove(&mut self, host: usize, member: usize) -> Result<(), RemoveError> {
-        let now = self.time.now;
-        let life = self.life(host);
-        let moment = life.clock(now).moment;
-        let result = life.node.remove(moment, &format!("node-{member}"));
-        self.take_node_actions(host);
-        result
-    }
-
-    /// Has moves of slots wait in the whole cluster, or go on, as `piccolo moves` does.
-    pub fn pause_moves(&mut self, host: usize, paused: bool) {
-        self.life(host).node.pause_moves(paused);
-        self.take_node_actions(host);
     }
 
     /// Runs nothing on a host for so long.
@@ -198,8 +173,9 @@ impl World {
             }
         } else {
             match which {
-                None => self.run_node(host),
-                Some(shard) => self.turn(host, shard),
+                Thread::Reactor => self.run_node(host),
+                Thread::Log => self.write_log(host),
+                Thread::Shard(shard) => self.turn(host, shard),
             }
         }
         if self.time.now.since(self.checked) >= CHECK {
@@ -210,8 +186,8 @@ impl World {
     }
 
     /// The next turn of any thread.
-    fn next_work(&self) -> (Moment, usize, Option<usize>) {
-        let mut first = (Moment::NEVER, 0, None);
+    fn next_work(&self) -> (Moment, usize, Thread) {
+        let mut first = (Moment::NEVER, 0, Thread::Reactor);
         for host in &self.hosts {
             let Some(life) = &host.life else { continue };
             let mut look = |at: Moment, which| {
@@ -220,9 +196,12 @@ impl World {
                     first = (at, host.index, which);
                 }
             };
-            look(life.node_at, None);
+            look(life.node_at, Thread::Reactor);
+            if let Some((log, drive)) = life.log.as_ref().zip(host.drive.as_ref()) {
+                look(log.at.max(drive.stuck_until), Thread::Log);
+            }
             for (shard, desk) in life.shards.iter().enumerate() {
-                look(desk.turn_at, Some(shard));
+                look(desk.turn_at, Thread::Shard(shard));
             }
         }
         first
@@ -308,6 +287,14 @@ impl World {
                     let (seeds, moment) = (life.seeds.clone(), life.clock(now).moment);
                     life.node.set_seeds(&seeds, moment);
                 }
+                NodeAction::Write(number, roster) => {
+                    life.log
+                        .as_mut()
+                        .expect("it has a directory")
+                        .writer
+                        .push_roster(number, roster);
+                    self.wake_log(host);
+                }
                 NodeAction::Control(control) => self.tell_shards(id, &control),
                 NodeAction::Say(text) | NodeAction::Warn(text) => self.said.push((host, text)),
                 NodeAction::Stop(why) => {
@@ -331,6 +318,7 @@ impl World {
         let late = now.since(since) > Duration::from_secs(2);
         let idle = life.clients() == 0 && now.since(since) > Duration::from_millis(500);
         if late || idle {
+            life.close_log(now);
             return self.kill(id.host);
         }
         self.tell_shards(id, &Control::EndClients);

@@ -5,6 +5,7 @@ mod ports;
 
 use std::io::Write;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -44,9 +45,9 @@ pub struct DevFlags {
     #[arg(long, value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     pub nodes: u16,
-    /// Keep the keys in this directory; then there is one node
-    #[arg(long, value_name = "DIR", conflicts_with = "nodes")]
-    pub data_dir: Option<String>,
+    /// Keep the keys in this directory, in a folder for each node
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
     /// Client port of the first node; its peer and admin ports follow, the next node is 10 higher
     #[arg(long, value_name = "PORT", default_value_t = 7379,
           value_parser = clap::value_parser!(u16).range(1..))]
@@ -132,7 +133,11 @@ impl Cluster {
     }
 
     fn start(&mut self) -> Result<(), End> {
-        let nodes = if self.flags.data_dir.is_some() { 1 } else { self.flags.nodes };
+        // The others would wait for one that has run before and is left out.
+        let has_run =
+            |index: &usize| child::directory(*index, &self.flags).is_some_and(|path| path.is_dir());
+        let nodes =
+            self.flags.nodes.max((0..NODES_MAX as usize).take_while(has_run).count() as u16);
         self.ports = Ports::of_nodes(self.flags.base_port, nodes)?;
         for ports in &self.ports {
             ports.check_free()?;

@@ -193,18 +193,15 @@ pub enum ConfigError {
         /// The core.
         core: usize,
     },
-    /// `--data-dir` with `--join`.
-    #[error(
-        "--data-dir: only a node that stays alone keeps its keys on disk: use --create, or leave \
-         it out; a cluster keeps copies in memory"
-    )]
-    DataDir,
+    /// `--data-dir` with `--members-dir`.
+    #[error("--members-dir: --data-dir keeps the members, too: leave one of them out")]
+    TwoDirectories,
     /// `--sync` alone.
     #[error("--sync: nothing is kept on disk without --data-dir: name one, or leave it out")]
     SyncWithoutDataDir,
     /// A path that only a shell understands.
-    #[error("--data-dir: only a shell knows what ~ is: write the whole path")]
-    Tilde,
+    #[error("--{0}: only a shell knows what ~ is: write the whole path")]
+    Tilde(&'static str),
 }
 
 /// What to know of a door that the operator may not have named.

@@ -120,12 +120,15 @@ pub struct Settings {
     /// off, error, warn, info, debug or trace [default: info]
     #[arg(long, env = "PICCOLO_LOG_LEVEL", value_name = "LEVEL", value_parser = level)]
     pub log_level: Option<LevelFilter>,
-    /// Keep the keys in this directory, too; for a node that stays alone
+    /// Keep the keys in this directory, too, and who the members are
     #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// How soon a write is in --data-dir [default: everysec]
     #[arg(long, env = "PICCOLO_SYNC", value_name = "always|everysec|never")]
     pub sync: Option<SyncPolicy>,
+    /// For caches: keep in this directory who the members are, and no keys
+    #[arg(long, env = "PICCOLO_MEMBERS_DIR", value_name = "DIR")]
+    pub members_dir: Option<PathBuf>,
 }
 
 impl Settings {
@@ -161,6 +164,7 @@ impl Settings {
             move_bytes_per_second: self.move_bytes_per_second.or(lower.move_bytes_per_second),
             clients_max: self.clients_max.or(lower.clients_max),
             log_level: self.log_level.or(lower.log_level),
+            members_dir: self.members_dir.or(lower.members_dir),
             data_dir: self.data_dir.or(lower.data_dir),
             sync: self.sync.or(lower.sync),
         }

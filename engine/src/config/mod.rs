@@ -118,6 +118,8 @@ pub struct Config {
     pub log_level: LevelFilter,
     /// Where and how keys are kept on disk. Default: they are not.
     pub disk: Option<DiskSettings>,
+    /// Where a node without `disk` keeps who the members are. Default: nowhere.
+    pub members_dir: Option<PathBuf>,
 }
 
 impl Config {

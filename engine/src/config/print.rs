@@ -64,6 +64,7 @@ impl Config {
         if let Some(disk) = &self.disk {
             entries.extend([("data-dir", text(&disk.path.display())), ("sync", text(&disk.sync))]);
         }
+        entries.extend(self.members_dir.iter().map(|path| ("members-dir", text(&path.display()))));
         entries
     }
 }

@@ -235,10 +235,10 @@ fn as_many_copies_as_may_vote() {
 }
 
 #[test]
-fn what_is_not_built_is_refused_with_the_reason() {
-    assert!(refusal("--join a:1 --data-dir /tmp").starts_with("--data-dir: only a node"));
+fn directories_that_cannot_be_meant_are_refused_with_the_reason() {
+    assert!(refusal("--create --data-dir a --members-dir b").starts_with("--members-dir: "));
     assert!(refusal("--create --sync always").starts_with("--sync: nothing is kept"));
-    let file = Temporary::holding("data-dir", "join = 'a:1'\ndata-dir = '/tmp'\n");
+    let file = Temporary::holding("data-dir", "join = 'a:1'\ndata-dir = '~/d'\n");
     assert!(refusal(&format!("--config {}", file.0.display())).starts_with("--data-dir: "));
 }
 
@@ -304,7 +304,7 @@ fn a_printed_configuration_gives_the_same_one() {
 fn a_printed_configuration_has_every_key_but_no_password() {
     let printed = config("--create --requirepass hush --data-dir d").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
-    let both = printed + &config("--join a:1 --expect 1 --cluster-key k").to_toml();
+    let both = printed + &config("--join a:1 --expect 1 --cluster-key k --members-dir m").to_toml();
     let hidden = ["requirepass"];
     for word in words::<Settings>().iter().filter(|word| !hidden.contains(&word.as_str())) {
         assert!(both.contains(&format!("{word} = ")), "{word}");
@@ -321,7 +321,8 @@ fn told(line: &str) -> String {
 #[test]
 fn what_cannot_be_read_is_answered_with_an_example_that_can() {
     let words = words::<Settings>();
-    let texts = ["join", "name", "zone", "requirepass", "cluster-key", "data-dir", "create"];
+    let texts =
+        ["join", "name", "zone", "requirepass", "cluster-key", "data-dir", "members-dir", "create"];
     for word in words.iter().filter(|word| !texts.contains(&word.as_str())) {
         for wrong in ["30s", "-1", "1.5", "x", "99999999999999999999"] {
             let message = told(&format!("--{word}={wrong}"));

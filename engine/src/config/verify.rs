@@ -38,7 +38,7 @@ impl Config {
     /// Checks `settings` and fills in what they leave out.
     pub(super) fn of(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
         let start = start(&settings.start)?;
-        let disk = disk(&settings, &start)?;
+        let disk = disk(&settings)?;
         let addresses = Addresses::of(&settings)?;
         let name = settings.name.unwrap_or_else(|| addresses.advertise_peer.to_string());
         if settings.requirepass.as_ref().is_some_and(String::is_empty) {
@@ -88,6 +88,7 @@ impl Config {
             clients_max,
             log_level: settings.log_level.unwrap_or(LevelFilter::Info),
             disk,
+            members_dir: settings.members_dir,
         })
     }
 }
@@ -95,12 +96,16 @@ impl Config {
 const BYTES: &str = "bytes, with a suffix k, m or g if you like";
 const HIGHEST_VALUE: u64 = VALUE_BYTES_MAX as u64;
 
-fn disk(settings: &Settings, start: &Start) -> Result<Option<DiskSettings>, ConfigError> {
+fn disk(settings: &Settings) -> Result<Option<DiskSettings>, ConfigError> {
+    for (flag, path) in [("data-dir", &settings.data_dir), ("members-dir", &settings.members_dir)] {
+        if path.as_ref().is_some_and(|path| path.starts_with("~")) {
+            return Err(ConfigError::Tilde(flag));
+        }
+    }
     match (&settings.data_dir, settings.sync) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(ConfigError::SyncWithoutDataDir),
-        (Some(_), _) if *start != Start::Create => Err(ConfigError::DataDir),
-        (Some(path), _) if path.starts_with("~") => Err(ConfigError::Tilde),
+        (Some(_), _) if settings.members_dir.is_some() => Err(ConfigError::TwoDirectories),
         (Some(path), sync) => {
             Ok(Some(DiskSettings { path: path.clone(), sync: sync.unwrap_or_default() }))
         }

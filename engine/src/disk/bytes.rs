@@ -48,6 +48,11 @@ impl<'a> Fields<'a> {
         let count = self.u32()?;
         self.bytes(count as usize)
     }
+
+    /// Text behind the number of its bytes.
+    pub(super) fn text(&mut self) -> Option<&'a str> {
+        str::from_utf8(self.counted()?).ok()
+    }
 }
 
 /// Appends bytes behind their number.

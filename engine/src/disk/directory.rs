@@ -4,7 +4,8 @@ use std::io;
 
 /// The files of one directory, by name. After a power cut only what was synced is certain: bytes by
 /// [`Self::sync`], names by [`Self::sync_names`].
-pub(crate) trait Directory {
+#[expect(clippy::missing_errors_doc, reason = "each call fails as the system's does")]
+pub trait Directory {
     /// Of all files.
     fn names(&mut self) -> io::Result<Vec<String>>;
     /// Bytes of a file. It can be read from now on until [`Self::close`], even if it is removed.

@@ -4,10 +4,10 @@ use std::io;
 use std::path::PathBuf;
 
 /// The format that is written, and the newest that is read.
-pub(super) const FORMAT: u16 = 1;
+pub(super) const FORMAT: u16 = 2;
 
 const WAY_OUT: &str = "start the node on a backup, or on what `piccolo backup --up-to-damage` \
-                       saves of this directory";
+                       saves of this directory; where other nodes have copies, on an empty one";
 
 /// Why a data directory cannot be used, in one line that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +34,9 @@ pub enum DiskError {
     /// It is that of the node with this name.
     #[error("belongs to the node {0}: leave --name out, or name another directory")]
     OtherNode(String),
+    /// It has a log, and the node is to keep no keys.
+    #[error("holds keys, which would grow old in it: name it as --data-dir, or name another one")]
+    HasKeys,
     /// The node stops, and its last changes could not be written.
     #[error("writes are lost: {0}")]
     Unsaved(io::Error),
@@ -47,7 +50,10 @@ pub enum DiskError {
     #[error("has format {0}, and this version reads up to {FORMAT}: run the one that wrote it")]
     Newer(u16),
     /// Neither copy of the file `node` can be read.
-    #[error("`node` and `node.copy` are missing or damaged: start the node on a backup")]
+    #[error(
+        "`node` and `node.copy` are missing or damaged: start the node on a backup; where other \
+         nodes have copies, on an empty directory"
+    )]
     NodeFile,
     /// The file of this name is not there.
     #[error("{0} is missing: put it back, or {WAY_OUT}")]

@@ -3,11 +3,14 @@
 use piccolo_schema::ids::{Era, Slot, Version};
 
 use super::bytes::{Fields, write_counted};
+use super::stand::Stand;
 
 const CHANGE: u8 = 1;
 const IMAGE_BEGINS: u8 = 2;
 const PIECE: u8 = 3;
 const IMAGE_ENDS: u8 = 4;
+const STANDS: u8 = 5;
+const FORGOTTEN: u8 = 6;
 /// The only one that there is.
 const DATABASE: u8 = 0;
 
@@ -27,10 +30,11 @@ pub(super) enum LogItem<'a> {
         cursor: u64,
         records: &'a [u8],
     },
-    ImageEnds {
-        era: Era,
-        last: Version,
-    },
+    ImageEnds(Stand),
+    /// It has the same entries in a later era or term.
+    Stands(Stand),
+    /// Nothing of it is held any more.
+    Forgotten,
 }
 
 impl<'a> LogItem<'a> {
@@ -54,8 +58,9 @@ impl<'a> LogItem<'a> {
                 to.extend(u128::from(cursor).to_le_bytes());
                 write_counted(records, to);
             }
-            Self::ImageEnds { era, last } => {
-                begin(IMAGE_ENDS);
+            Self::Forgotten => begin(FORGOTTEN),
+            Self::ImageEnds(Stand { era, last }) | Self::Stands(Stand { era, last }) => {
+                begin(if matches!(self, Self::Stands(_)) { STANDS } else { IMAGE_ENDS });
                 to.extend(era.0.to_le_bytes());
                 to.extend(last.packed().to_le_bytes());
             }
@@ -75,11 +80,15 @@ impl<'a> LogItem<'a> {
             PIECE => {
                 Self::Piece { cursor: from.u128()?.try_into().ok()?, records: from.counted()? }
             }
-            IMAGE_ENDS => {
-                Self::ImageEnds { era: Era(from.u64()?), last: Version::unpacked(from.u64()?) }
-            }
+            IMAGE_ENDS => Self::ImageEnds(read_stand(from)?),
+            STANDS => Self::Stands(read_stand(from)?),
+            FORGOTTEN => Self::Forgotten,
             _ => return None,
         };
         Some((slot, item))
     }
+}
+
+fn read_stand(from: &mut Fields<'_>) -> Option<Stand> {
+    Some(Stand { era: Era(from.u64()?), last: Version::unpacked(from.u64()?) })
 }

@@ -1,50 +1,39 @@
 //! A shard's end of the log: it gathers changes into blocks, writes images when it is asked to,
 //! and knows what is not on disk yet.
 
+mod images;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use piccolo_schema::ids::{Era, Slot, Version};
+use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 use super::item::LogItem;
 use super::message::{Block, DiskNews, DiskTrouble};
 use super::policy::SyncPolicy;
 use super::segment::BLOCK_HEAD_BYTES;
+use super::stand::{Holdings, Stand};
+use super::unsynced::UnsyncedChanges;
 use crate::slot_set::SlotSet;
-use crate::store::record::Record;
-use crate::store::{KeyHasher, SlotTable};
+use crate::store::KeyHasher;
+use images::Rewrite;
 
 /// Time for which changes are gathered unless somebody waits for them: a process that is killed
 /// loses them, and each block costs a thread's waking.
 const GATHER: Duration = Duration::from_millis(4);
 /// Bytes from which on a block goes at once.
 const BLOCK_BYTES_AIM: usize = 256 << 10;
-/// Bytes of entries in one piece of an image.
-const PIECE_BYTES_AIM: usize = 64 << 10;
-/// Bytes of images for each byte of changes, so that a rewrite ends however much is written.
-const IMAGE_SHARE: usize = 2;
-/// Bytes of images in each [`GATHER`] though nothing changes: some 30 MB a second.
-const IDLE_IMAGE_BYTES: usize = 128 << 10;
 /// Age of a change that is not on disk from which on writes wait.
 const LATE: Duration = Duration::from_secs(2);
 /// Time for which they wait for a disk that does nothing, before they are refused.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A slot as it stands.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SlotState<'a> {
-    pub(crate) slot: Slot,
-    pub(crate) era: Era,
-    pub(crate) last: Version,
-    pub(crate) table: &'a SlotTable,
-}
-
 /// A shard's end of the log.
 #[derive(Debug)]
 pub(crate) struct Journal {
     pub(crate) policy: SyncPolicy,
-    hasher: KeyHasher,
+    pub(crate) hasher: KeyHasher,
     open: Block,
     /// When it goes, once a turn of the shard has seen something in it.
     due: Option<Moment>,
@@ -57,7 +46,12 @@ pub(crate) struct Journal {
     stalled: Option<Moment>,
     news: DiskNews,
     rewrite: Option<Rewrite>,
-    /// Slots whose images the life before has written, of the rewrite that this one goes on with.
+    pub(crate) awaited: UnsyncedChanges,
+    /// Slots whose changes are left out, since the disk did not keep up with their leaders: the log
+    /// has them as they once were, until they are written anew. And since when there are any.
+    lapsed: SlotSet,
+    lapsed_since: UnixMillis,
+    /// Slots that have an image within the present rewrite already.
     pub(crate) rewritten: SlotSet,
     /// Memory for the records of one piece.
     piece: Vec<u8>,
@@ -69,18 +63,6 @@ struct Unsynced {
     ticket: u64,
     bytes: usize,
     sealed: Now,
-}
-
-/// How far the images of all slots are.
-#[derive(Clone, Copy, Debug, Default)]
-struct Rewrite {
-    /// Among the slots of the shard.
-    place: usize,
-    /// The slot there, if its image has begun, and where that goes on.
-    begun: Option<(Slot, u64)>,
-    owed_bytes: usize,
-    /// When more is owed though nothing changes.
-    due: Moment,
 }
 
 impl Journal {
@@ -104,72 +86,98 @@ impl Journal {
             news: DiskNews::default(),
             rewrite: None,
             rewritten: SlotSet::default(),
+            awaited: UnsyncedChanges::default(),
+            lapsed: SlotSet::default(),
+            lapsed_since: UnixMillis(0),
             piece: Vec::new(),
             now: Now::default(),
         }
     }
 
-    /// Notes a change. Returns the ticket of the block with which it is on disk.
+    /// Notes a change.
     #[inline]
-    pub(crate) fn change(&mut self, slot: Slot, version: Version, records: &[u8]) -> u64 {
-        LogItem::Change { version, records }.write(slot, &mut self.open.bytes);
-        if let Some(rewrite) = &mut self.rewrite {
-            rewrite.owed_bytes += IMAGE_SHARE * records.len();
+    pub(crate) fn change(&mut self, slot: Slot, version: Version, records: &[u8]) {
+        if !self.has_lapsed(slot) {
+            LogItem::Change { version, records }.write(slot, &mut self.open.bytes);
+            self.note(slot, version, records.len());
         }
-        let ticket = self.open.ticket;
-        self.make_room();
-        ticket
     }
 
-    /// Notes that a slot holds this, whatever it held. Returns a ticket as for a change.
-    #[cold]
-    pub(crate) fn replace(&mut self, state: &SlotState<'_>) -> u64 {
-        if let Some(rewrite) = &mut self.rewrite {
-            rewrite.begun.take_if(|(slot, _)| *slot == state.slot);
-        }
-        LogItem::ImageBegins { replaces: true }.write(state.slot, &mut self.open.bytes);
-        let mut cursor = Some(0);
-        while let Some(from) = cursor {
-            cursor = self.write_piece(state, from).0;
-        }
-        self.open.ticket
+    /// Notes that a slot has come into another era or term.
+    pub(crate) fn advance(&mut self, slot: Slot, stand: Stand) {
+        self.resume(slot, stand);
+        self.note(slot, stand.last, 0);
     }
 
-    /// Writes the next piece of an image, and behind the last one its end. Returns where it goes
-    /// on, and the bytes written.
-    fn write_piece(&mut self, state: &SlotState<'_>, from: u64) -> (Option<u64>, usize) {
-        self.make_room();
-        let SlotState { slot, era, last, table } = *state;
-        let (before, records) = (self.open.bytes.len(), &mut self.piece);
-        let next = table.walk(&self.hasher, from, |_, entry| {
-            Record::Put(entry).write(records);
-            records.len() < PIECE_BYTES_AIM
-        });
-        if !records.is_empty() {
-            LogItem::Piece { cursor: next.unwrap_or(u64::MAX), records }
-                .write(slot, &mut self.open.bytes);
+    /// The same for a slot that goes on with what the log has: nobody need wait for that.
+    pub(crate) fn resume(&mut self, slot: Slot, stand: Stand) {
+        if !self.has_lapsed(slot) {
+            LogItem::Stands(stand).write(slot, &mut self.open.bytes);
         }
-        if next.is_none() {
-            LogItem::ImageEnds { era, last }.write(slot, &mut self.open.bytes);
-        }
-        records.clear();
-        records.shrink_to(2 * PIECE_BYTES_AIM);
-        let bytes = self.open.bytes.len() - before;
-        self.open.image_bytes += bytes;
-        (next, bytes)
     }
 
-    /// Goes on with a rewrite, and seals the block if it is time. `state` tells the slot at each
-    /// place, and `None` behind the last.
+    /// So many bytes have brought a slot to this version.
     #[inline]
-    pub(crate) fn end_turn<'a>(
-        &mut self,
-        now: Now,
-        state: impl Fn(usize) -> Option<SlotState<'a>>,
-    ) {
+    fn note(&mut self, slot: Slot, version: Version, bytes: usize) {
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.keep_up_with(bytes);
+        }
+        if self.policy == SyncPolicy::Always && !self.has_lapsed(slot) {
+            self.awaited.push(self.open.ticket, slot, version);
+        }
+        self.make_room();
+    }
+
+    /// Leaves the changes of a slot out from now on.
+    pub(crate) fn lapse(&mut self, slot: Slot) {
+        self.lapsed_since = self.saved_until();
+        self.lapsed.insert(slot);
+    }
+
+    #[inline]
+    pub(crate) fn has_lapsed(&self, slot: Slot) -> bool {
+        self.has_lapses() && self.lapsed.contains(slot)
+    }
+
+    #[inline]
+    pub(crate) fn has_lapses(&self) -> bool {
+        !self.lapsed.is_empty()
+    }
+
+    /// Under `always`: up to where a slot is known to be on disk, unless all of it is.
+    #[inline]
+    pub(crate) fn synced_until(&self, slot: Slot) -> Option<Version> {
+        if self.policy != SyncPolicy::Always {
+            return None;
+        }
+        if self.has_lapsed(slot) { Some(Version::ZERO) } else { self.awaited.synced_until(slot) }
+    }
+
+    /// Has all that was noted so far synced without delay. Returns the ticket with which it is.
+    pub(crate) fn urge(&mut self) -> u64 {
+        self.open.is_urgent |= self.policy != SyncPolicy::Always;
+        self.ticket()
+    }
+
+    /// Of the last block that has anything.
+    pub(crate) fn ticket(&self) -> u64 {
+        self.open.ticket - u64::from(!self.has_items())
+    }
+
+    /// Whether the blocks up to this ticket are on disk.
+    pub(crate) fn has_synced(&self, ticket: u64) -> bool {
+        ticket <= self.news.synced
+    }
+
+    /// Writes images that are due, and seals the block if it is time.
+    #[inline]
+    pub(crate) fn end_turn(&mut self, now: Now, holdings: &impl Holdings) {
         self.now = now;
+        if self.may_catch_up() {
+            self.catch_up(holdings);
+        }
         if self.rewrite.is_some() {
-            self.write_images(state);
+            self.write_images(holdings);
         }
         if self.has_items() {
             let due = *self.due.get_or_insert(now.moment + GATHER);
@@ -182,40 +190,9 @@ impl Journal {
         }
     }
 
-    fn write_images<'a>(&mut self, state: impl Fn(usize) -> Option<SlotState<'a>>) {
-        let Some(mut rewrite) = self.rewrite.take() else { return };
-        if rewrite.due <= self.now.moment {
-            rewrite.due = self.now.moment + GATHER;
-            if self.unsynced_bytes < self.unsynced_bytes_max / 2 {
-                rewrite.owed_bytes = rewrite.owed_bytes.max(IDLE_IMAGE_BYTES);
-            }
-        }
-        let mut written = 0;
-        while rewrite.owed_bytes >= PIECE_BYTES_AIM && written < BLOCK_BYTES_AIM {
-            let Some(state) = state(rewrite.place) else {
-                self.open.ends_rewrite = true;
-                return self.seal();
-            };
-            if self.rewritten.contains(state.slot) {
-                self.rewritten.remove(state.slot);
-                rewrite.place += 1;
-                continue;
-            }
-            if rewrite.begun.is_none() {
-                LogItem::ImageBegins { replaces: false }.write(state.slot, &mut self.open.bytes);
-            }
-            let (next, bytes) = self.write_piece(&state, rewrite.begun.map_or(0, |(_, at)| at));
-            rewrite.begun = next.map(|cursor| (state.slot, cursor));
-            rewrite.place += usize::from(next.is_none());
-            rewrite.owed_bytes = rewrite.owed_bytes.saturating_sub(bytes);
-            written += bytes;
-        }
-        self.rewrite = Some(rewrite);
-    }
-
     #[inline]
     fn has_items(&self) -> bool {
-        self.open.bytes.len() > BLOCK_HEAD_BYTES
+        self.open.bytes.len() > BLOCK_HEAD_BYTES || self.open.is_urgent
     }
 
     #[inline]
@@ -279,6 +256,12 @@ impl Journal {
         self.unsynced_bytes > self.unsynced_bytes_max
     }
 
+    /// Whether the disk takes what comes.
+    #[inline]
+    pub(crate) fn keeps_up(&self) -> bool {
+        !self.is_overfull() && self.trouble().is_none()
+    }
+
     /// Why writes are refused, if they are.
     #[inline]
     pub(crate) fn trouble(&self) -> Option<DiskTrouble> {
@@ -309,14 +292,17 @@ impl Journal {
 
     /// The time up to which everything is on disk.
     pub(crate) fn saved_until(&self) -> UnixMillis {
+        if self.has_lapses() {
+            return self.lapsed_since;
+        }
         self.unsynced.front().map_or(self.now, |block| block.sealed).wall
     }
 
     /// When the next turn is wanted.
     pub(crate) fn deadline(&self) -> Moment {
         let images = match self.rewrite {
-            Some(rewrite) if rewrite.owed_bytes >= PIECE_BYTES_AIM => self.now.moment,
-            Some(rewrite) => rewrite.due,
+            _ if self.may_catch_up() => self.now.moment,
+            Some(rewrite) => rewrite.deadline(self.now.moment),
             None => Moment::NEVER,
         };
         images.min(self.due.unwrap_or(Moment::NEVER))

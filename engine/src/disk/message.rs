@@ -7,7 +7,7 @@ use super::segment::BLOCK_HEAD_BYTES;
 
 /// What one shard did in a moment, on its way to the disk.
 #[derive(Debug)]
-pub(crate) struct Block {
+pub struct Block {
     /// Room for its head, then its items.
     pub(super) bytes: Vec<u8>,
     pub(super) item_bytes: usize,
@@ -19,6 +19,8 @@ pub(crate) struct Block {
     pub(super) ticket: u64,
     /// With it the shard has written an image of each of its slots, in the present rewrite.
     pub(super) ends_rewrite: bool,
+    /// Somebody waits until it is on disk.
+    pub(super) is_urgent: bool,
 }
 
 impl Block {
@@ -34,21 +36,23 @@ impl Block {
             shard,
             ticket,
             ends_rewrite: false,
+            is_urgent: false,
         }
     }
 }
 
 /// Items of the log, on their way to the shards at the start.
 #[derive(Clone, Debug)]
-pub(crate) struct Lot {
-    pub(crate) items: Bytes,
+pub struct Lot {
+    /// One behind the other.
+    pub items: Bytes,
     /// They belong to a rewrite that has not ended: its images need not be written again.
-    pub(crate) of_rewrite: bool,
+    pub of_rewrite: bool,
 }
 
 /// How far the disk is, for one shard. The latest says all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct DiskNews {
+pub struct DiskNews {
     /// The ticket of its last block that is on disk.
     pub(crate) synced: u64,
     /// How many rewrites have begun: for each one it is to write an image of every slot.
@@ -72,13 +76,13 @@ impl DiskTrouble {
     pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Late => {
-                "MISCONF the disk of this node has not answered for seconds. Nothing was changed."
+                "MISCONF the disk of a node has not answered for seconds. Nothing was changed."
             }
             Self::Full | Self::Exhausted => {
-                "MISCONF the disk of this node is full: free some room. Nothing was changed."
+                "MISCONF the disk of a node is full: free some room. Nothing was changed."
             }
             Self::Failed => {
-                "MISCONF the disk of this node fails: its log says how. Nothing was changed."
+                "MISCONF the disk of a node fails: its log says how. Nothing was changed."
             }
         }
     }

@@ -2,7 +2,7 @@
 //! format, and the reasons.
 //!
 //! ```text
-//! shard: Journal --blocks--> Writer --> Directory --> Reader --items--> shard: Shelf
+//! shard: Journal --blocks--> Writer --> Directory --> Reader --items--> shard: Replay, Shelf
 //! ```
 //!
 //! Nothing here touches a file or a clock: a `Directory` is real in a node, and loses what a
@@ -16,16 +16,25 @@ mod item;
 pub(crate) mod journal;
 pub(crate) mod message;
 pub(crate) mod node_file;
+mod opening;
 mod policy;
 pub(crate) mod reader;
+pub(crate) mod replay;
+mod roster;
 mod segment;
 pub(crate) mod shelf;
+pub mod simulated;
 mod space;
+pub(crate) mod stand;
+mod unsynced;
 pub(crate) mod writer;
 
 #[cfg(test)]
 mod tests;
 
-pub(crate) use directory::Directory;
+pub use directory::Directory;
 pub use error::DiskError;
+pub use message::{Block, DiskNews, Lot};
+pub use opening::Opening;
 pub use policy::{DiskSettings, SyncPolicy};
+pub use writer::Writer;

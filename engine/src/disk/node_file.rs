@@ -1,4 +1,4 @@
-//! The file `node`: whose directory it is, and which segments count.
+//! The file `node`: whose directory it is, who else is in its cluster, and which segments count.
 //!
 //! It is written in place, so that it needs no room when room is to be made, and twice, so that one
 //! copy is whole whenever the power goes.
@@ -6,22 +6,23 @@
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 
+use piccolo_gossip::Roster;
 use piccolo_schema::ids::ClusterId;
 
 use super::bytes::{Fields, check, write_counted};
 use super::directory::Directory;
 use super::error::{DiskError, FORMAT};
-use super::segment;
+use super::{roster, segment};
 
 const MAGIC: &[u8] = b"PICONODE";
 pub(super) const COPIES: [&str; 2] = ["node", "node.copy"];
 /// Bytes of a copy that are looked at.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// What the file says.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NodeFile {
-    pub(crate) cluster: ClusterId,
+    pub(crate) roster: Roster,
     pub(crate) name: String,
     /// Their numbers. Others are left over from a deletion, or have no block yet.
     pub(super) segments: Range<u64>,
@@ -34,19 +35,10 @@ pub(crate) struct NodeFile {
 }
 
 impl NodeFile {
-    /// Reads it; or writes that of a node with this cluster and name, which has kept nothing yet.
-    pub(crate) fn read_or_create(
-        directory: &mut impl Directory,
-        cluster: ClusterId,
-        name: &str,
-    ) -> Result<Self, DiskError> {
-        if let Some(node) = Self::read(directory)? {
-            return Ok(node);
-        }
-        let name = name.to_owned();
-        let mut node = Self { cluster, name, segments: 1..1, rewrite: 0, certain: 0, doubtful: 0 };
-        node.write(directory)?;
-        Ok(node)
+    /// That of a node which has been in no cluster.
+    pub(crate) fn blank(name: &str) -> Self {
+        let (roster, name) = (Roster::default(), name.to_owned());
+        Self { roster, name, segments: 1..1, rewrite: 0, certain: 0, doubtful: 0 }
     }
 
     /// Reads it; `None` if no node has used the directory.
@@ -58,7 +50,7 @@ impl NodeFile {
             };
             directory.read(name, 0, &mut bytes)?;
             match content(&bytes) {
-                Some((FORMAT, fields)) => {
+                Some((1..=FORMAT, fields)) => {
                     return Self::parse(fields, 1 - copy).map(Some).ok_or(DiskError::NodeFile);
                 }
                 Some((format, _)) => return Err(DiskError::Newer(format)),
@@ -72,8 +64,9 @@ impl NodeFile {
     fn parse(mut fields: Fields<'_>, doubtful: usize) -> Option<Self> {
         let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
         let (rewrite, certain) = (fields.u64()?, fields.u64()?);
-        let name = String::from_utf8(fields.counted()?.to_vec()).ok()?;
-        Some(Self { cluster, name, segments, rewrite, certain, doubtful })
+        let name = fields.text()?.to_owned();
+        let roster = Roster { cluster, members: roster::read(fields)? };
+        Some(Self { roster, name, segments, rewrite, certain, doubtful })
     }
 
     /// The first segment of the rewrite that is under way.
@@ -92,8 +85,9 @@ impl NodeFile {
     pub(crate) fn write(&mut self, directory: &mut impl Directory) -> io::Result<()> {
         let Range { start, end } = self.segments;
         let numbers = [start, end, self.rewrite, self.certain].map(u64::to_le_bytes);
-        let mut content = [&self.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
+        let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_counted(self.name.as_bytes(), &mut content);
+        roster::write(&self.roster.members, &mut content);
         let bytes = framed(FORMAT, &content);
         for _ in COPIES {
             // By its name: the file that is open may have been deleted.

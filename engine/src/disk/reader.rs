@@ -201,7 +201,7 @@ fn find(directory: &mut impl Directory, node: &NodeFile, number: u64) -> Result<
     let mut head = vec![0; SEGMENT_HEAD_BYTES.min(bytes as usize)];
     directory.read(&file, 0, &mut head)?;
     match SegmentHead::read(&head) {
-        Some(head) if (head.cluster, head.number) == (node.cluster, number) => {
+        Some(head) if (head.cluster, head.number) == (node.roster.cluster, number) => {
             Ok(Found { head, bytes })
         }
         Some(_) => Err(DiskError::Foreign(file)),

@@ -4,8 +4,9 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::UnixMillis;
 
 use super::bytes::{Fields, check};
-use super::error::FORMAT;
 
+/// Of the head. Which items may follow is said by the file `node`.
+const FORMAT: u16 = 1;
 const MAGIC: &[u8] = b"PICOSLOG";
 /// Not `.log`, which people and their tools delete when a disk is full.
 const ENDING: &str = ".segment";

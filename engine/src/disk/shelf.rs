@@ -1,143 +1,49 @@
-//! The slots of a shard as its log has them, put together item by item.
+//! Copies of slots that a shard keeps without a replica: read from the log, or left by a replica
+//! that was dropped. They never vote. Where no replica is left, the best of them goes on.
 
-use piccolo_schema::ids::{Slot, Version};
+use std::collections::BTreeMap;
 
-use super::bytes::Fields;
-use super::item::LogItem;
-use super::message::Lot;
-use crate::lender::Lender;
-use crate::store::apply::apply_record;
-use crate::store::record::{self, NotARecord};
-use crate::store::{KeyHasher, SlotTable};
+use piccolo_schema::ids::Slot;
 
-/// Items whose keys are fetched together: each is in another slot, and in no cache.
-const AHEAD: usize = 32;
+use super::stand::Stand;
+use crate::store::SlotTable;
 
-/// What has been read of the slots of one shard.
-#[derive(Debug)]
+/// The copies of one shard.
+#[derive(Debug, Default)]
 pub(crate) struct Shelf {
-    hasher: KeyHasher,
-    /// By the index of the slot; `None` for those of other shards.
-    slots: Vec<Option<Shelved>>,
+    copies: BTreeMap<Slot, Shelved>,
+    bytes: usize,
 }
 
-/// What has been read of one slot.
-#[derive(Debug, Default)]
+/// One copy.
+#[derive(Debug)]
 pub(crate) struct Shelved {
-    /// Its entries, once an image has ended: changes alone do not tell them.
-    pub(crate) table: Option<SlotTable>,
-    /// The highest version that it has had.
-    pub(crate) last: Version,
-    image: Option<Box<Image>>,
-    /// Whether an image has begun, and whether it has ended, in a rewrite that is to go on.
-    began_in_rewrite: bool,
-    pub(crate) is_rewritten: bool,
-}
-
-/// An image that has not ended, and may never.
-#[derive(Debug, Default)]
-struct Image {
-    table: SlotTable,
-    cursor: u64,
-    replaces: bool,
+    pub(crate) stand: Stand,
+    pub(crate) table: SlotTable,
 }
 
 impl Shelf {
-    /// An empty one for those slots that are `own`.
-    pub(crate) fn new(hasher: KeyHasher, own: impl Fn(Slot) -> bool) -> Self {
-        Self { hasher, slots: Slot::all().map(|slot| own(slot).then(Shelved::default)).collect() }
+    /// Keeps the copy of a slot of which it has none.
+    pub(crate) fn put(&mut self, slot: Slot, copy: Shelved) {
+        self.bytes += copy.table.bytes();
+        let before = self.copies.insert(slot, copy);
+        debug_assert!(before.is_none(), "{slot:?} was held twice");
     }
 
-    /// Takes in the next items of the log, whichever shards have written them.
-    pub(crate) fn replay(&mut self, lot: &Lot) -> Result<(), NotARecord> {
-        let (mut rest, mut next) = (Fields(&lot.items), Vec::with_capacity(AHEAD));
-        while !rest.0.is_empty() {
-            let (slot, item) = LogItem::read(&mut rest).ok_or(NotARecord)?;
-            next.extend(self.slots[slot.index()].is_some().then_some((slot, item)));
-            if next.len() == AHEAD || rest.0.is_empty() {
-                self.prefetch(&next);
-                for (slot, item) in next.drain(..) {
-                    self.slots[slot.index()].get_or_insert_default().take_in(
-                        self.hasher,
-                        item,
-                        lot.of_rewrite,
-                    )?;
-                }
-            }
-        }
-        Ok(())
+    pub(crate) fn get(&self, slot: Slot) -> Option<&Shelved> {
+        self.copies.get(&slot)
     }
 
-    fn prefetch(&self, items: &[(Slot, LogItem<'_>)]) {
-        let keys = items.iter().filter_map(|(slot, item)| {
-            let LogItem::Change { records, .. } = item else { return None };
-            let table = self.slots[slot.index()].as_ref()?.table.as_ref()?;
-            Some((table, self.hasher.hash(record::read(records).ok()??.0.key()?)))
-        });
-        keys.clone().for_each(|(table, hash)| table.prefetch_bucket(hash));
-        keys.for_each(|(table, hash)| table.prefetch_entry(hash));
+    pub(crate) fn take(&mut self, slot: Slot) -> Option<Shelved> {
+        self.copies.remove(&slot).inspect(|copy| self.bytes -= copy.table.bytes())
     }
 
-    /// Takes a slot off it.
-    pub(crate) fn take(&mut self, slot: Slot) -> Shelved {
-        self.slots[slot.index()].take().unwrap_or_default()
+    pub(crate) fn len(&self) -> usize {
+        self.copies.len()
     }
-}
 
-impl Shelved {
-    fn take_in(
-        &mut self,
-        hasher: KeyHasher,
-        item: LogItem<'_>,
-        of_rewrite: bool,
-    ) -> Result<(), NotARecord> {
-        match item {
-            LogItem::Change { version, records } => {
-                self.last = self.last.max(version);
-                // One that replaces has no change in its midst, unless its process ended there.
-                self.image.take_if(|image| image.replaces);
-                if let Some(table) = &mut self.table {
-                    apply(table, hasher, records, None)?;
-                } else if let Some(image) = &mut self.image {
-                    apply(&mut image.table, hasher, records, Some(image.cursor))?;
-                }
-            }
-            // What is only repeated is passed over, so that no slot is in memory twice.
-            LogItem::ImageBegins { replaces } => {
-                self.image = (replaces || self.table.is_none())
-                    .then(|| Box::new(Image { replaces, ..Image::default() }));
-                self.began_in_rewrite = of_rewrite;
-            }
-            LogItem::Piece { cursor, records } => {
-                if let Some(image) = &mut self.image {
-                    apply(&mut image.table, hasher, records, None)?;
-                    image.cursor = cursor;
-                }
-            }
-            LogItem::ImageEnds { last, .. } => {
-                self.last = self.last.max(last);
-                self.is_rewritten = self.began_in_rewrite;
-                if let Some(image) = self.image.take() {
-                    self.table = Some(image.table);
-                }
-            }
-        }
-        Ok(())
+    /// Of all entries.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
-}
-
-/// Applies records, but for those of keys whose hash is not `below` a cursor.
-fn apply(
-    table: &mut SlotTable,
-    hasher: KeyHasher,
-    mut records: &[u8],
-    below: Option<u64>,
-) -> Result<(), NotARecord> {
-    while let Some((record, rest)) = record::read(records)? {
-        if below.zip(record.key()).is_none_or(|(cursor, key)| hasher.hash(key) < cursor) {
-            apply_record(table, hasher, &record, &Lender::default())?;
-        }
-        records = rest;
-    }
-    Ok(())
 }

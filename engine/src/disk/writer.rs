@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
+use piccolo_gossip::Roster;
 use piccolo_schema::time::{Moment, Now};
 
 use super::directory::Directory;
 use super::message::{Block, DiskNews, DiskTrouble};
 use super::policy::SyncPolicy;
 use super::space::Space;
-pub(crate) use super::space::segment_bytes;
 pub(crate) use chain::Chain;
 
 /// Time between the begins of two syncs under `everysec`, and under `never`.
@@ -28,8 +28,11 @@ const LOOK: Duration = Duration::from_millis(200);
 
 /// Writes the log of a node.
 #[derive(Debug)]
-pub(crate) struct Writer<D> {
+pub struct Writer<D> {
     chain: Chain<D>,
+    /// One that is to be written, with its number; and the number of the last that is on disk.
+    roster: Option<(u64, Roster)>,
+    roster_written: u64,
     policy: SyncPolicy,
     segment_bytes: u64,
     /// Bytes of the longest so far: as much may come again before anybody can be refused.
@@ -96,6 +99,8 @@ impl<D: Directory> Writer<D> {
         };
         Self {
             chain,
+            roster: None,
+            roster_written: 0,
             longest_block: 0,
             policy,
             segment_bytes,
@@ -113,7 +118,21 @@ impl<D: Directory> Writer<D> {
         }
     }
 
-    pub(crate) fn push(&mut self, block: Block) {
+    /// Has the roster of this number written, in place of any that waits.
+    pub fn push_roster(&mut self, number: u64, roster: Roster) {
+        self.roster = Some((number, roster));
+    }
+
+    /// The number of the last roster that is on disk.
+    pub fn roster_written(&self) -> u64 {
+        self.roster_written
+    }
+
+    /// Has a block written, behind those before it.
+    pub fn push(&mut self, block: Block) {
+        if block.is_urgent {
+            self.sync_due = Moment(0);
+        }
         self.report.image_bytes += block.image_bytes as u64;
         self.report.change_bytes += (block.item_bytes - block.image_bytes) as u64;
         if let Some(rewrite) = &mut self.rewrite {
@@ -124,7 +143,7 @@ impl<D: Directory> Writer<D> {
     }
 
     /// What a shard has to know.
-    pub(crate) fn news(&self, shard: usize) -> DiskNews {
+    pub fn news(&self, shard: usize) -> DiskNews {
         DiskNews {
             synced: self.synced[shard],
             rewrites: self.report.rewrites,
@@ -137,12 +156,16 @@ impl<D: Directory> Writer<D> {
         self.failure.or(lack).or(self.report.is_full.then_some(DiskTrouble::Full))
     }
 
+    pub(crate) fn directory(&self) -> &D {
+        &self.chain.directory
+    }
+
     pub(crate) fn is_rewriting(&self) -> bool {
         self.rewrite.is_some()
     }
 
     /// When there is work though no block comes, and no sync ends.
-    pub(crate) fn deadline(&self) -> Moment {
+    pub fn deadline(&self) -> Moment {
         let waits = self.written > 0 && self.syncing.is_none();
         self.retry_due.unwrap_or(if waits {
             self.sync_due.min(self.look_due)
@@ -151,9 +174,12 @@ impl<D: Directory> Writer<D> {
         })
     }
 
-    /// Does what is due, for entries that take so many bytes if that is known. What fails is tried
-    /// again later.
-    pub(crate) fn work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+    /// Does what is due, for entries that take so many bytes if that is known.
+    ///
+    /// # Errors
+    ///
+    /// What has failed, and is tried again later.
+    pub fn work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
         if self.retry_due.is_some_and(|due| now.moment < due) {
             return Ok(());
         }
@@ -171,6 +197,11 @@ impl<D: Directory> Writer<D> {
     }
 
     fn try_work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+        self.write_roster()?;
+        if !self.has_log() {
+            self.look_due = now.moment + LOOK;
+            return Ok(());
+        }
         self.end_sync(false)?;
         if self.blocks.iter().skip(self.written).any(|block| block.item_bytes > 0) {
             self.vouch_due = now.moment + SYNC_OFTEN;
@@ -205,8 +236,28 @@ impl<D: Directory> Writer<D> {
         Ok(())
     }
 
+    fn write_roster(&mut self) -> io::Result<()> {
+        if let Some((number, roster)) = &self.roster {
+            self.chain.write_roster(roster)?;
+            (self.roster_written, self.roster) = (*number, None);
+        }
+        Ok(())
+    }
+
+    fn has_log(&self) -> bool {
+        self.chain.has_cluster() && !self.synced.is_empty()
+    }
+
     /// Has everything on disk, for a node that stops.
-    pub(crate) fn close(mut self, now: Now) -> io::Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// Something is not.
+    pub fn close(mut self, now: Now) -> io::Result<()> {
+        self.write_roster()?;
+        if !self.has_log() {
+            return Ok(());
+        }
         if !self.blocks.is_empty() || self.vouch_due != Moment::NEVER {
             self.write()?;
             self.sync()?;

@@ -2,10 +2,10 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::disk::DiskError;
-use crate::node::Stop;
+use crate::node::{Keeps, Stop};
 
 /// Why a node does not run, in one line that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -52,8 +52,10 @@ pub enum ServeError {
         why: String,
     },
     /// The data directory cannot be used.
-    #[error("--data-dir {}: {error}", .path.display())]
+    #[error("--{flag} {}: {error}", .path.display())]
     Disk {
+        /// By which it was named.
+        flag: &'static str,
         /// Where it is.
         path: PathBuf,
         /// Why not.
@@ -74,6 +76,11 @@ pub enum ServeError {
 }
 
 impl ServeError {
+    pub(super) fn of_disk(keeps: Keeps, path: &Path, error: DiskError) -> Self {
+        let flag = if keeps == Keeps::Keys { "data-dir" } else { "members-dir" };
+        Self::Disk { flag, path: path.to_owned(), error }
+    }
+
     /// 2 if the operator has to change something; 1 if the system failed in what may work a moment
     /// later, so that supervisors try again: somebody's port is free by then, an interface up.
     pub fn exit_code(&self) -> u8 {

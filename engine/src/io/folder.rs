@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise, statfs, statvfs};
 
+use super::clock::Clock;
 use crate::disk::{Directory, DiskError};
+use crate::measures::durations::Durations;
 
 /// How often, and after how long, a lock is tried again: the process before may still be ending.
 const LOCK_TRIES: u32 = 200;
@@ -37,13 +39,14 @@ pub(crate) struct Folder {
     /// An open file whose name was found to be that of another one, for as long as that is so.
     ousted: Option<(String, Arc<File>)>,
     syncer: Option<Syncer>,
+    pub(super) syncs: Durations,
 }
 
 /// The thread that syncs while another one writes on.
 #[derive(Debug)]
 struct Syncer {
     files: Sender<Arc<File>>,
-    results: Receiver<io::Result<()>>,
+    results: Receiver<io::Result<u64>>,
 }
 
 impl Folder {
@@ -55,6 +58,7 @@ impl Folder {
             files: BTreeMap::new(),
             ousted: None,
             syncer: None,
+            syncs: Durations::default(),
         }
     }
 
@@ -143,7 +147,7 @@ impl Directory for Folder {
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
-        sync(self.file(name, false)?)
+        sync(self.file(name, false)?).map(|took| self.syncs.add(took, 1))
     }
 
     fn begin_sync(&mut self, name: &str) -> io::Result<()> {
@@ -157,7 +161,8 @@ impl Directory for Folder {
 
     fn end_sync(&mut self, wait: bool) -> Option<io::Result<()>> {
         let results = &self.syncer.as_ref()?.results;
-        if wait { results.recv().ok() } else { results.try_recv().ok() }
+        let result = if wait { results.recv().ok() } else { results.try_recv().ok() };
+        Some(result?.map(|took| self.syncs.add(took, 1)))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -196,13 +201,16 @@ impl Syncer {
 }
 
 /// Syncs a file, and gives its pages back: nobody reads them, and they count in a container.
-fn sync(file: &File) -> io::Result<()> {
-    let bytes = file.metadata()?.len();
+/// Returns the microseconds that the disk took.
+fn sync(file: &File) -> io::Result<u64> {
+    let (bytes, clock) = (file.metadata()?.len(), Clock::start());
+    let began = clock.now().moment;
     file.sync_data()?;
+    let took = clock.now().moment.0 - began.0;
     if let Some(done) = NonZeroU64::new(bytes - bytes % CACHED_BYTES) {
         fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
     }
-    Ok(())
+    Ok(took)
 }
 
 /// Whether there is another file than this one at `path`.

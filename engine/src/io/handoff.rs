@@ -88,7 +88,7 @@ pub(super) fn wire(
             requests: requests.clone(),
             inbound: mesh.iter().map(|row| row[index].clone()).collect(),
             outbound: mesh[index].clone(),
-            log: log.as_ref().map(|log| log.end_for(index as u16)),
+            log: log.as_ref().and_then(|log| log.end_for(index as u16)),
             bells: bells.to_vec(),
         })
         .collect();

@@ -1,93 +1,36 @@
 //! The thread of the log: it reads the log into the shards, and from then on writes what they do.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use piccolo_schema::ids::{ClusterId, NodeId};
+use crossbeam_queue::ArrayQueue;
+use piccolo_gossip::Roster;
+use piccolo_schema::ids::NodeId;
 
-use super::clock::{self, Clock};
+use super::clock::Clock;
+use super::data_directory::DataDirectory;
 use super::doorbell::Doorbell;
 use super::error::ServeError;
-use super::folder::{Folder, explained};
+use super::folder::Folder;
 use super::log_line::{LogEnd, LogLine};
-use crate::config::Config;
 use crate::disk::message::{DiskNews, DiskTrouble};
-use crate::disk::node_file::NodeFile;
-use crate::disk::reader::Reader;
-use crate::disk::writer::{Chain, Writer, segment_bytes};
-use crate::disk::{Directory, DiskError, DiskSettings};
+use crate::disk::{DiskError, Writer};
+use crate::node::Keeps;
 use crate::seldom::Seldom;
 use crate::shard::Shared;
 
 /// Time between two lines on how far reading is.
 const PROGRESS: Duration = Duration::from_secs(2);
 
-/// A data directory that is this node's, and not read yet.
-#[derive(Debug)]
-pub(super) struct DataDirectory {
-    pub(super) settings: DiskSettings,
-    pub(super) node: NodeFile,
-    pub(super) segment_bytes: u64,
-    folder: Folder,
-    reader: Reader,
-}
-
-impl DataDirectory {
-    /// Takes the one that is configured, if any.
-    pub(super) fn open(config: &Config) -> Result<Option<Self>, ServeError> {
-        let Some(settings) = &config.disk else { return Ok(None) };
-        let path = &settings.path;
-        let failed = |error| ServeError::Disk { path: path.clone(), error: explained(path, error) };
-        Self::take(config, settings).map(Some).map_err(failed)
-    }
-
-    fn take(config: &Config, settings: &DiskSettings) -> Result<Self, DiskError> {
-        let path = std::path::absolute(&settings.path)?;
-        let mut folder = Folder::lock(&path)?;
-        if let Some(caveat) = folder.caveat() {
-            log::warn!("--data-dir {} {caveat}", path.display());
-        }
-        let node =
-            NodeFile::read_or_create(&mut folder, ClusterId(clock::random_u128()), &config.name)?;
-        // The name that a node has unless told follows its address, which may change.
-        if node.name != config.name && config.name != config.advertise_peer.to_string() {
-            return Err(DiskError::OtherNode(node.name));
-        }
-        let reader = Reader::open(&mut folder, &node)?.whole()?;
-        if reader.bytes() == 0 {
-            tell_of_empty_start(&path, &folder.names()?);
-        }
-        let segment_bytes = segment_bytes(folder.free_bytes()? + reader.bytes());
-        Ok(Self {
-            settings: DiskSettings { path, sync: settings.sync },
-            node,
-            segment_bytes,
-            folder,
-            reader,
-        })
-    }
-}
-
-/// Says that there is no log in a directory with these entries, and what may have been meant.
-fn tell_of_empty_start(path: &Path, names: &[String]) {
-    log::info!("{} has no log yet: the node begins without keys", path.display());
-    for entry in names.iter().map(|name| path.join(name)) {
-        let shown = entry.to_string_lossy().escape_debug().to_string();
-        if entry.join("node.copy").is_file() {
-            log::warn!("{shown} has a log, which is not read: name that as --data-dir");
-        } else if entry.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb")) {
-            log::warn!("{shown} is not read: `piccolo import` takes in its keys");
-        }
-    }
-}
-
 /// The thread, as the reactor knows it.
 #[derive(Debug)]
 pub(super) struct LogThread {
-    pub(super) cluster: ClusterId,
+    /// The one that was found at the start.
+    pub(super) roster: Roster,
+    pub(super) keeps: Keeps,
     pub(super) path: PathBuf,
     keeper: Arc<Keeper>,
     thread: JoinHandle<Result<(), DiskError>>,
@@ -99,6 +42,9 @@ struct Keeper {
     lines: Vec<Arc<LogLine>>,
     shared: Arc<[Shared]>,
     clock: Clock,
+    /// The latest alone, with its number; and the number of the last that is on disk.
+    rosters: ArrayQueue<(u64, Roster)>,
+    roster_written: AtomicU64,
     is_read: AtomicBool,
     stops: AtomicBool,
 }
@@ -112,23 +58,41 @@ impl LogThread {
         shared: Arc<[Shared]>,
         clock: Clock,
     ) -> std::io::Result<Self> {
-        let (cluster, path) = (directory.node.cluster, directory.settings.path.clone());
-        shared[0].log.bytes_to_read.set(directory.reader.bytes());
+        let (keeps, roster) = (directory.keeps, directory.opening.roster().clone());
+        let (bells, path) =
+            (if keeps == Keeps::Keys { bells } else { &[] }, directory.settings.path.clone());
+        shared[0].log.bytes_to_read.set(directory.opening.reader.bytes());
         let lines = bells.iter().map(|bell| Arc::new(LogLine::new(bell.clone()))).collect();
-        let keeper =
-            Arc::new(Keeper { lines, shared, clock, is_read: false.into(), stops: false.into() });
+        let keeper = Arc::new(Keeper {
+            lines,
+            shared,
+            clock,
+            rosters: ArrayQueue::new(1),
+            roster_written: 0.into(),
+            is_read: false.into(),
+            stops: false.into(),
+        });
         let own = Arc::clone(&keeper);
         let thread = thread::Builder::new()
             .name("log-write".into())
             .spawn(move || own.run(directory, me))?;
-        Ok(Self { cluster, path, keeper, thread })
+        Ok(Self { roster, keeps, path, keeper, thread })
     }
 
-    pub(super) fn end_for(&self, shard: u16) -> LogEnd {
-        LogEnd {
-            line: self.keeper.lines[usize::from(shard)].clone(),
-            writer: self.thread.thread().clone(),
-        }
+    /// That of a shard, if keys are kept.
+    pub(super) fn end_for(&self, shard: u16) -> Option<LogEnd> {
+        let line = self.keeper.lines.get(usize::from(shard))?.clone();
+        Some(LogEnd { line, writer: self.thread.thread().clone() })
+    }
+
+    pub(super) fn write_roster(&self, number: u64, roster: Roster) {
+        self.keeper.rosters.force_push((number, roster));
+        self.thread.thread().unpark();
+    }
+
+    /// The number of the last roster that is on disk.
+    pub(super) fn roster_written(&self) -> u64 {
+        self.keeper.roster_written.load(SeqCst)
     }
 
     /// Whether the shards have all that the log has.
@@ -149,37 +113,38 @@ impl LogThread {
         self.thread
             .join()
             .unwrap_or(Ok(()))
-            .map_err(|error| ServeError::Disk { path: self.path, error })
+            .map_err(|error| ServeError::of_disk(self.keeps, &self.path, error))
     }
 }
 
 impl Keeper {
     fn run(&self, mut directory: DataDirectory, me: NodeId) -> Result<(), DiskError> {
-        self.read(&mut directory)?;
+        if directory.keeps == Keeps::Keys {
+            self.read(&mut directory)?;
+        }
         if self.stops.load(SeqCst) {
             return Ok(());
         }
-        let DataDirectory { settings, node, segment_bytes, folder, reader } = directory;
-        let chain = Chain::resume(folder, node, &reader, me)?;
-        drop(reader);
+        let writer =
+            directory.opening.into_writer(me, directory.settings.sync, self.lines.len() as u16)?;
         self.is_read.store(true, SeqCst);
-        self.write(Writer::new(chain, settings.sync, segment_bytes, self.lines.len() as u16))
+        self.write(writer)
     }
 
     /// Gives every item to every shard, which takes those of its slots, and waits until all have.
     fn read(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
-        let DataDirectory { settings, folder, reader, .. } = directory;
+        let DataDirectory { settings, opening, .. } = directory;
         let (gauges, began) = (&self.shared[0].log, self.clock.now().moment);
         let (mut told, mut lots) = (began, 0);
         while !self.stops.load(SeqCst)
-            && let Some(lot) = reader.next_lot(folder)?
+            && let Some(lot) = opening.next_lot()?
         {
             for line in &self.lines {
                 self.wait_until(|| line.items.push(lot.clone()).is_ok());
                 line.bell.ring();
             }
             lots += 1;
-            gauges.bytes_read.set(reader.bytes() - reader.bytes_left());
+            gauges.bytes_read.set(opening.reader.bytes() - opening.reader.bytes_left());
             let now = self.clock.now().moment;
             if now.since(told) >= PROGRESS {
                 told = now;
@@ -192,11 +157,11 @@ impl Keeper {
         }
         if !self.stops.load(SeqCst) {
             let (bytes, seconds) =
-                (reader.bytes(), self.clock.now().moment.since(began).as_secs_f64());
+                (opening.reader.bytes(), self.clock.now().moment.since(began).as_secs_f64());
             let (path, sync) = (settings.path.display(), settings.sync);
             gauges.bytes_read.set(bytes);
             log::info!("{path}: {bytes} bytes of log are read, in {seconds:.1} s; --sync {sync}");
-            if let torn @ 1.. = reader.bytes_left() {
+            if let torn @ 1.. = opening.reader.bytes_left() {
                 log::warn!("the log's last {torn} bytes do not count: the node ended amid them");
             }
         }
@@ -218,10 +183,13 @@ impl Keeper {
             for line in &self.lines {
                 std::iter::from_fn(|| line.blocks.pop()).for_each(|block| writer.push(block));
             }
+            if let Some((number, roster)) = self.rosters.pop() {
+                writer.push_roster(number, roster);
+            }
             if stops {
                 return writer.close(now).map_err(DiskError::Unsaved);
             }
-            if let Err(error) = writer.work(now, self.data_bytes())
+            if let Err(error) = writer.work(now, Shared::logged_bytes(&self.shared))
                 && complained.may(now.moment)
             {
                 log::error!("the log cannot be written: {error}; writes are refused until it can");
@@ -240,18 +208,14 @@ impl Keeper {
         }
     }
 
-    /// Bytes that all entries take, once the slots have begun.
-    fn data_bytes(&self) -> Option<u64> {
-        let have_begun = self.shared.iter().all(|shared| shared.slots_unrouted.get() == 0);
-        have_begun.then(|| self.shared.iter().map(|shared| shared.bytes.get()).sum())
-    }
-
     fn publish(&self, writer: &Writer<Folder>, before: Option<DiskTrouble>) {
         let (gauges, report) = (&self.shared[0].log, &writer.report);
         gauges.bytes.set(report.log_bytes);
         gauges.free_bytes.set(report.free_bytes);
         gauges.change_bytes.set(report.change_bytes);
         gauges.image_bytes.set(report.image_bytes);
+        gauges.syncs.publish(&writer.directory().syncs);
+        self.roster_written.store(writer.roster_written(), SeqCst);
         gauges.failures.set(report.failures);
         gauges.rewriting.set(writer.is_rewriting().into());
         match (before, writer.trouble()) {

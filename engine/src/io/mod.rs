@@ -9,6 +9,7 @@
 //! ```
 
 mod clock;
+mod data_directory;
 mod doorbell;
 mod error;
 mod files;
@@ -32,7 +33,6 @@ mod worker;
 
 pub use error::ServeError;
 pub(crate) use folder::Folder;
-use log_thread::{DataDirectory, LogThread};
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -43,13 +43,16 @@ use rustix::thread::gettid;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{Config, Start};
+use crate::node::Keeps;
 use crate::resp::parse::Limits;
 use crate::shard::{Control, Doors, Shard, ShardConfig, Shared};
 use clock::Clock;
+use data_directory::DataDirectory;
 use doorbell::Doorbell;
 use files::Files;
 use handoff::Wiring;
 use listeners::Sockets;
+use log_thread::LogThread;
 use pin::Pinning;
 use reactor::{Equipment, Reactor};
 use shards::{OwnShard, Shards};
@@ -78,8 +81,10 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     }
     let clients_max = files.clients_max(config.clients_max);
     let directory = DataDirectory::open(config)?;
-    let name = directory.as_ref().map_or(&config.name, |directory| &directory.node.name).clone();
+    let name =
+        directory.as_ref().map_or(&config.name, |directory| &directory.opening.node.name).clone();
     let config = &Config { name, clients_max, ..config.clone() };
+    let resumes = directory.as_ref().is_some_and(|found| found.opening.roster().cluster.is_some());
     let sockets = Sockets::bind(config, files)?;
     let me = NodeId(clock::random_u128());
     let shards = config.shards.get();
@@ -110,7 +115,7 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     let equipment =
         Equipment { clock, poll, bell, sockets, wiring, pinning, view, requests, shared };
     let mut reactor = Reactor::new(config, me, keys, equipment)?;
-    log::info!("{}", described(config));
+    log::info!("{}", described(config, resumes));
     let result = reactor.run();
     let log = reactor.stop_shards();
     for worker in workers {
@@ -123,9 +128,9 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
 }
 
 /// What the log of a node begins with.
-fn described(config: &Config) -> String {
+fn described(config: &Config, resumes: bool) -> String {
     let how = match &config.start {
-        Start::Create if config.disk.is_some() => "stays alone, with its disk".to_owned(),
+        _ if resumes => "goes back into the cluster that its directory names".to_owned(),
         Start::Create => "begins a cluster".to_owned(),
         Start::Join { seeds, expect: None } => format!("asks {}", seeds.join(", ")),
         Start::Join { seeds, expect: Some(expect) } => {
@@ -171,8 +176,12 @@ impl Crew<'_> {
         if let Some(keys) = keys {
             shard.control(Control::Keys(keys.clone()));
         }
-        if let Some(DataDirectory { settings, node, segment_bytes, .. }) = directory {
-            shard.keep_on_disk(settings, node.cluster, *segment_bytes as usize / shared.len());
+        if let Some(DataDirectory { settings, opening, keeps: Keeps::Keys }) = directory {
+            shard.keep_on_disk(
+                settings,
+                opening.roster().cluster,
+                opening.segment_bytes as usize / shared.len(),
+            );
         }
         shard
     }

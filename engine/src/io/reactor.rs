@@ -30,7 +30,7 @@ use crate::admin::status::ReactorCounts;
 use crate::admin::{Requests, View};
 use crate::config::Config;
 use crate::measures::load::LoadMeter;
-use crate::node::{Node, NodeAction, NodeConfig, Observed, Progress, Stop};
+use crate::node::{Keeps, Node, NodeAction, NodeConfig, Observed, Progress, Stop};
 use crate::seldom::Seldom;
 use crate::shard::{Control, Shared};
 
@@ -127,13 +127,16 @@ impl Reactor {
         // that it holds.
         let signals = Signals::watch(registry, SIGNALS, HANGUPS).map_err(ServeError::System)?;
         let now = clock.now();
-        let on_disk = wiring.log.as_ref().map(|log| log.cluster);
-        let (mut gossip, seeds) = datagrams::gossip(config, me, on_disk, now)?;
+        let keeps = wiring.log.as_ref().map_or(Keeps::Nothing, |log| log.keeps);
+        let (mut gossip, seeds) = datagrams::gossip(config, me, now)?;
         let fingerprints = keys.as_ref().map(Keys::fingerprints).unwrap_or_default();
         gossip.set_keys(keys);
-        let node_config = NodeConfig { down_grace: config.down_grace, has_disk: on_disk.is_some() };
+        let node_config = NodeConfig { down_grace: config.down_grace, keeps };
         let resolver = Resolver::new(seeds, bell.clone());
         let mut node = Node::new(node_config, gossip, now.moment);
+        if let Some(log) = &wiring.log {
+            node.resume(&log.roster, now.moment);
+        }
         node.set_seeds(&resolver.literal(), now.moment);
         let waiting = wiring.shards.iter().map(|_| VecDeque::new()).collect();
         Ok(Self {
@@ -250,16 +253,11 @@ impl Reactor {
         self.looked = now;
         self.pinning.look(now);
         crate::allocator::age_spares();
-        let sum = |field: fn(&Shared) -> u64| self.shared.iter().map(field).sum();
-        let observed = Observed {
-            unrouted: sum(|shared| shared.slots_unrouted.get()),
-            missing: sum(|shared| shared.slots_missing.get()),
-            stranded: sum(|shared| shared.slots_stranded.get()),
-            replicas: sum(|shared| shared.replicas.get()),
-            sole: sum(|shared| shared.slots_sole.get()),
-            visitors: if self.visited { self.connections() } else { 0 },
-        };
-        self.node.observe(now, observed);
+        if let Some(log) = &self.wiring.log {
+            self.node.roster_written(now, log.roster_written());
+        }
+        let visitors = if self.visited { self.connections() } else { 0 };
+        self.node.observe(now, Observed::of(&self.shared, visitors));
         let elsewhere = self.node.others_move();
         let mut report = status::report(&self.shared, elsewhere, &mut self.progress, now);
         report.load = Some(self.load.look(now, &self.shared));
@@ -271,7 +269,7 @@ impl Reactor {
         let (node, routes, counts) = (&self.node, &self.routes, &self.counts);
         let mut status = status::status(node, routes, &self.shared, uptime, counts);
         status.cluster_keys.clone_from(&self.fingerprints);
-        if let Some(log) = &self.wiring.log {
+        if let Some(log) = self.wiring.log.as_ref().filter(|log| log.keeps == Keeps::Keys) {
             status::add_disk(&mut status, log, &self.shared);
         }
         self.view.publish(status);
@@ -286,6 +284,11 @@ impl Reactor {
                 NodeAction::Send { to, datagram } => {
                     if let Err(error) = self.sockets.gossip.send_to(&datagram, to) {
                         log::debug!("a datagram to {to} is lost: {error}");
+                    }
+                }
+                NodeAction::Write(number, roster) => {
+                    if let Some(log) = &self.wiring.log {
+                        log.write_roster(number, roster);
                     }
                 }
                 NodeAction::Resolve => self.resolver.begin(),

@@ -159,7 +159,7 @@ pub(super) fn status(
             .map(|member| MemberStatus {
                 name: member.name.clone(),
                 id: format!("{:032x}", member.id.0),
-                state: state(member),
+                state: if node.is_overdue(member) { MemberState::Dead } else { state(member) },
                 peer: member.peer.to_string(),
                 client: member.client.to_string(),
                 cluster_client: member.cluster_client.to_string(),

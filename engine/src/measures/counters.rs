@@ -177,6 +177,11 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// Bytes that an image of every slot of these shards takes, about, once they have read the log.
+    pub fn logged_bytes(all: &[Self]) -> Option<u64> {
+        all.iter().map(|shared| shared.journal.held_bytes()).sum()
+    }
+
     /// The worst that any shard says of the disk; 0 if all is well.
     pub(crate) fn log_state(shared: &[Self]) -> u64 {
         shared.iter().map(|shared| shared.journal.state.get()).max().unwrap_or(0)

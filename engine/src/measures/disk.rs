@@ -1,5 +1,6 @@
 //! How the log of a node is, for others to read.
 
+use super::durations::SharedDurations;
 use super::gauge::Gauge;
 
 /// What the thread of the log tells of it. It stands with the counts of the first shard.
@@ -15,6 +16,7 @@ pub(crate) struct LogGauges {
     /// 1 while images are written.
     pub(crate) rewriting: Gauge,
     pub(crate) failures: Gauge,
+    pub(crate) syncs: SharedDurations,
 }
 
 impl LogGauges {
@@ -39,4 +41,21 @@ pub(crate) struct JournalGauges {
     /// 1 while writes wait for the disk, and how often they began to.
     pub(crate) holds_writes: Gauge,
     pub(crate) delays: Gauge,
+    /// Copies on its shelf.
+    pub(crate) shelved: Gauge,
+    /// One more than the bytes of all its copies; zero until the log is read.
+    held: Gauge,
+}
+
+impl JournalGauges {
+    #[inline]
+    pub(crate) fn tell_held(&self, bytes: usize, shelved: usize) {
+        self.held.set(bytes as u64 + 1);
+        self.shelved.set(shelved as u64);
+    }
+
+    /// Bytes of all copies of the shard, once the log is read.
+    pub(super) fn held_bytes(&self) -> Option<u64> {
+        self.held.get().checked_sub(1)
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use piccolo_gossip::Fatal;
+use piccolo_gossip::{Fatal, Roster};
 
 use crate::shard::Control;
 
@@ -18,6 +18,9 @@ pub enum NodeAction {
     },
     /// Resolve the seeds' names anew and call [`Node::set_seeds`](super::Node::set_seeds).
     Resolve,
+    /// Write the roster of this number, and then call
+    /// [`Node::roster_written`](super::Node::roster_written).
+    Write(u64, Roster),
     /// Tell every shard.
     Control(Control),
     /// Tell the operator.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use piccolo_gossip::Gossip;
 use piccolo_schema::ids::ClusterId;
 
-use crate::plural::counted;
+use super::register::Keeps;
+use crate::plural::{counted, names_and};
 
 /// Names or addresses in one line, at most.
 const NAMED_MAX: usize = 8;
@@ -65,11 +66,26 @@ pub(super) fn last_of_all(sole: usize, held: usize) -> Option<String> {
     })
 }
 
+/// Slots have no leader, and cannot go on without the members of these names.
+pub(super) fn awaited(names: &[String]) -> String {
+    format!(
+        "{} waited for, and may hold the latest writes: start what is missing, or give it up with \
+         `piccolo recover`",
+        names_and(names, "is", "are")
+    )
+}
+
+/// This node was to leave for good, and has copies of so many slots left.
+pub(super) fn stays_expected(held: usize) -> String {
+    format!(
+        "{} not known to be on another disk, so this node stays a member: start it again, and let \
+         it leave with a longer --drain",
+        counted(held, "slot is", "slots are")
+    )
+}
+
 /// The cluster has no room.
 pub(super) fn full(by: SocketAddr, members_max: u32) -> String {
-    if members_max == 1 {
-        return format!("the node at {by} keeps its keys on disk (--data-dir), and stays alone");
-    }
     format!(
         "the cluster at {by} takes {members_max} members and is full: remove those that are dead \
          with `piccolo remove NAME`; this node asks again"
@@ -110,10 +126,15 @@ pub(super) fn unheard(peer: SocketAddr) -> String {
 }
 
 /// A seed is in another cluster.
-pub(super) fn foreign_seed(cluster: ClusterId, by: SocketAddr) -> String {
+pub(super) fn foreign_seed(cluster: ClusterId, by: SocketAddr, keeps: Keeps) -> String {
+    let own = if keeps == Keeps::Nothing {
+        ""
+    } else {
+        ". This node's directory keeps it here: to join there, start it on an empty one"
+    };
     format!(
         "--join names {by}, which is in {cluster:?}, not in this node's: if it belongs there, take \
-         it out of the list; if it belongs here, it has to be started anew"
+         it out of the list; if it belongs here, it has to be started anew{own}"
     )
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
 
-use super::{Node, NodeAction, Observed, Stop, advice};
+use super::{Keeps, Node, NodeAction, Observed, Stop, advice};
 use crate::plural::counted;
 
 /// How long a node that leads nothing any more still says where its slots went. Clients of a
@@ -58,12 +58,15 @@ impl Node {
     fn nobody_is_left(&self) -> bool {
         let me = self.gossip.me().id;
         let comes = |m: &Member| m.id != me && m.state.is_live() && m.said == State::Joining;
-        self.seats.are_empty() && !self.gossip.members().any(comes)
+        // Who waits for a roll call takes nothing before that.
+        let waits = self.register.is_resuming && self.observed.replicas == 0;
+        self.seats.are_empty() && (waits || !self.gossip.members().any(comes))
     }
 
     /// Whether everything is moved out, and clients had time to hear where to.
     fn farewell_over(&mut self, now: Moment) -> bool {
-        if !self.wish.settled || self.observed.replicas > 0 {
+        let unsaved = if self.gossip.me().returns { 0 } else { self.observed.shelved };
+        if !self.wish.settled || self.observed.replicas + unsaved > 0 {
             self.empty_since = None;
             return false;
         }
@@ -81,8 +84,15 @@ impl Node {
 
     /// Departs with what it holds, and says so if that is lost.
     fn depart_with(&mut self, now: Moment, told: Option<String>) {
-        if !self.stopped && !self.config.has_disk {
+        if self.stopped {
+            return;
+        }
+        let held = (self.observed.replicas + self.observed.shelved) as usize;
+        if self.config.keeps != Keeps::Keys {
             self.actions.extend(told.map(NodeAction::Warn));
+        } else if held > 0 && !self.gossip.me().returns {
+            self.gossip.stay_expected(now);
+            self.actions.push_back(NodeAction::Warn(advice::stays_expected(held)));
         }
         self.depart(now);
     }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use piccolo_gossip::State;
+use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
 
 use super::{Node, NodeAction, Observed, TICK, advice};
 use crate::plural::counted;
+use crate::shard::Calls;
 
 /// Time without a turn after which the operator is told that the node stood still. As much as may
 /// be left of a lease when it is about to be renewed: others may have led its slots meanwhile.
@@ -26,6 +27,8 @@ impl Node {
             Some("no cluster found yet".into())
         } else if self.leaving {
             Some("leaving".into())
+        } else if let Some(awaited) = self.awaited() {
+            Some(awaited)
         } else if unrouted > 0 {
             Some(format!("{} without a known leader", counted(unrouted as usize, "slot", "slots")))
         } else if self.gossip.me().said != State::Alive {
@@ -53,6 +56,28 @@ impl Node {
         }
     }
 
+    /// Whom a roll call waits for, in words, if slots cannot go on without one.
+    fn awaited(&self) -> Option<String> {
+        let Observed { unrouted, stranded, .. } = self.observed;
+        if self.members.roll.calls == Calls::Never || unrouted + stranded == 0 {
+            return None;
+        }
+        let names: Vec<String> = self.absent().map(|member| member.name.clone()).collect();
+        (!names.is_empty()).then(|| advice::awaited(&names))
+    }
+
+    /// Members that may hold entries, and do not answer.
+    pub(super) fn absent(&self) -> impl Iterator<Item = &Member> {
+        self.members().filter(|member| member.may_hold() && !member.state.is_live())
+    }
+
+    /// Whether a member has stopped with its disk, and is not back though its grace is over or
+    /// slots wait for it: to an operator that is the same as dead.
+    pub fn is_overdue(&self, member: &Member) -> bool {
+        let is_late = self.ticked.since(member.since) >= self.config.down_grace;
+        member.has_stopped() && member.may_hold() && (is_late || self.awaited().is_some())
+    }
+
     /// Tells the operator what this node alone can know: that it stood still, and that nobody
     /// answers it.
     pub(super) fn look_at_oneself(&mut self, now: Moment) {
@@ -63,12 +88,15 @@ impl Node {
         if late >= STOOD_STILL {
             self.actions.push_back(NodeAction::Warn(advice::stood_still(late)));
         }
-        let unheard = self.entered.is_some_and(|entered| now.since(entered) >= UNHEARD)
-            && self.gossip.me().said == State::Joining
-            && self.supporters(now) == 0;
-        if unheard && self.warnings.unheard_is_due(now) {
-            let peer = self.gossip.me().peer;
-            self.actions.push_back(NodeAction::Warn(advice::unheard(peer)));
+        if self.entered.is_none_or(|entered| now.since(entered) < UNHEARD) {
+            return;
+        }
+        let me = self.gossip.me();
+        let is_unheard = me.said == State::Joining && self.supporters(now) == 0;
+        if let Some(told) = self.awaited().or_else(|| is_unheard.then(|| advice::unheard(me.peer)))
+            && self.warnings.unheard_is_due(now)
+        {
+            self.actions.push_back(NodeAction::Warn(told));
         }
     }
 }

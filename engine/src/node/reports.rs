@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use piccolo_gossip::{Question, Report};
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
 
 use super::{Node, NodeAction};
 use crate::shard::Control;
@@ -27,7 +28,8 @@ impl Reports {
 /// Whether others do something else by it. Numbers that only are to be looked at go along with the
 /// next heartbeat: some change with each write.
 fn is_urgent(before: &Report, after: &Report) -> bool {
-    let deeds = |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full());
+    let deeds =
+        |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
     deeds(before) != deeds(after)
 }
 
@@ -35,7 +37,23 @@ impl Node {
     /// Tells how this node is. Whether it is ready and whether moves are paused it knows itself.
     pub fn report(&mut self, report: Report) {
         let (pauses, ready) = (self.reports.own.pauses, self.not_ready_because().is_none());
-        self.say_of_oneself(Report { pauses, ready, ..report });
+        self.say_of_oneself(Report { pauses, ready, ails: self.ailment.ails, ..report });
+    }
+
+    /// Has others lead while the disk is bad.
+    pub(super) fn observe_disk(&mut self, now: Moment) {
+        self.ailment.observe(now, self.observed.has_disk_trouble);
+        let ails = self.ailment.ails;
+        if ails != self.reports.own.ails && !self.members.peers.is_empty() {
+            self.actions.push_back(if ails {
+                NodeAction::Warn(
+                    "the disk is in trouble: others lead where they have copies".into(),
+                )
+            } else {
+                NodeAction::Say("the disk is well again: this node leads its slots".into())
+            });
+        }
+        self.say_of_oneself(Report { ails, ..self.reports.own });
     }
 
     fn say_of_oneself(&mut self, report: Report) {

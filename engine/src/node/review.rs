@@ -6,9 +6,9 @@ use std::sync::Arc;
 use piccolo_gossip::{Member, Report, State};
 use piccolo_schema::time::Moment;
 
-use super::{Node, NodeAction, QUIET, QUIET_MAX};
+use super::{Keeps, Node, NodeAction, QUIET, QUIET_MAX};
 use crate::plural::counted;
-use crate::shard::{Control, Members, NodeView, PeerView, RELIEVED_PERCENT, Wish};
+use crate::shard::{Calls, Control, Members, NodeView, PeerView, RELIEVED_PERCENT, Wish};
 use crate::support::{Bonds, LEASE};
 
 /// Percent of its limit down to which a node with less memory than this one counts as full. The own
@@ -27,12 +27,20 @@ impl Node {
             return;
         }
         self.lives.forget(self.gossip.members().map(|member| (member.name.as_str(), member.id)));
+        if self.config.keeps != Keeps::Nothing
+            && let Some((number, roster)) = self.register.revise(self.gossip.roster())
+        {
+            self.actions.push_back(NodeAction::Write(number, roster));
+        }
         let mut members = self.view(now);
         self.heartbeats.set_peers(
             members.peers.iter().map(|peer| (peer.id, peer.address)),
             |node| {
                 let known = self.gossip.members().find(|member| member.id == node);
-                known.is_none_or(|member| member.state == State::Left)
+                // Who has said good-bye answers its last clients still, under its leases.
+                known.is_none_or(|member| {
+                    member.state == State::Left && now.since(member.since) >= LEASE
+                })
             },
         );
         self.reports.retain(|node| members.peers.iter().any(|peer| peer.id == node));
@@ -103,7 +111,10 @@ impl Node {
                 self.written_off.insert(member.id);
             }
         }
-        if self.warnings.minority_is_due(!members.majority && absent > 0) {
+        if self
+            .warnings
+            .minority_is_due(!members.majority && absent > 0 && !self.register.is_resuming)
+        {
             self.actions.push_back(NodeAction::Warn(minority(absent)));
         }
     }
@@ -120,7 +131,9 @@ impl Node {
                 over.insert(member.id);
             } else if self.given_up(member, now) {
                 gone.insert(member.id);
-            } else if member.id != me {
+            } else if member.id != me
+                && (self.config.keeps != Keeps::Keys || self.register.has(&member.name))
+            {
                 peers.push(PeerView { id: member.id, address: member.peer });
             }
             if !left {
@@ -133,6 +146,11 @@ impl Node {
             }
         }
         let seen = 2 * live > all || (2 * live == all && lowest_is_live == Some(true));
+        let roll = self.register.roll(&self.gossip);
+        if roll.calls != Calls::Never && self.absent().next().is_none() {
+            // Nobody is left who could be on another side.
+            self.majority.trust();
+        }
         let majority = self.majority.counts(now, seen);
         gone.extend(&over);
         // What the dead said last is not so when they come back.
@@ -149,7 +167,7 @@ impl Node {
         let rooms = others().filter_map(|(id, report)| room_of_shard(report, shards(id)?));
         let least_room = rooms.min();
         let (features, bonds) = (self.gossip.features(), Bonds::default());
-        Members { nodes, peers, gone, over, full, least_room, majority, features, bonds }
+        Members { nodes, peers, gone, over, full, least_room, majority, features, bonds, roll }
     }
 }
 

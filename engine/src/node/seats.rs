@@ -17,6 +17,8 @@ pub(super) struct Seats {
     pub(super) candidates: Vec<Candidate>,
     /// Those of them who stop, or have stopped, to be started anew.
     pub(super) away: BTreeSet<NodeId>,
+    /// Those whose disks are bad.
+    ailing: BTreeSet<NodeId>,
     /// Copies of each slot that are to be made: the most that any of them asks for.
     pub(super) copies: usize,
 }
@@ -24,6 +26,8 @@ pub(super) struct Seats {
 impl Seats {
     pub(super) fn placement(&self) -> Placement {
         let placement = Placement::new(&self.candidates, self.copies);
+        let placement =
+            if self.ailing.is_empty() { placement } else { placement.sparing(&self.ailing) };
         if self.away.is_empty() { placement } else { placement.without(&self.away) }
     }
 
@@ -43,7 +47,9 @@ impl Seats {
 impl Node {
     /// The places on the ring as members are now.
     pub(super) fn count_seats(&self, now: Moment) -> Seats {
-        let mut seats = Seats { copies: 1, ..Seats::default() };
+        let ailing =
+            self.reports().filter(|(_, report)| report.ails).map(|(node, _)| node).collect();
+        let mut seats = Seats { copies: 1, ailing, ..Seats::default() };
         for member in self.gossip.members() {
             let (id, away) = if self.serves(member, now) {
                 (member.id, false)

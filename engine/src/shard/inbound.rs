@@ -137,8 +137,12 @@ impl Inbound<'_> {
         let Self { maintenance, slots, around, arrivals, .. } = self;
         slots.prefetch_messages(&around.context, &arrivals.messages);
         for (from, message) in arrivals.messages.drain(..) {
-            if !around.context.members.gone.contains(&from) {
-                maintenance.overhear(slots, &around.context, from, &message);
+            // With a disk nothing is taken from a member before its name is on it.
+            let is_known = slots.feed.disk.is_none() || around.peers.contains(from);
+            if is_known
+                && !around.context.members.gone.contains(&from)
+                && !maintenance.intercepts(slots, around, from, &message)
+            {
                 slots.hear(around, from, message);
             }
         }

@@ -41,7 +41,7 @@ pub use crate::measures::durations::{BOUNDS_MICROSECONDS, Path, SharedDurations}
 pub use crate::measures::gauge::Gauge;
 pub use clients::session::{Door, Newcomer};
 pub use context::control::{Action, Control, ShardConfig};
-pub use context::members::{Members, NodeView, PeerView, Wish};
+pub use context::members::{Calls, Members, NodeView, PeerView, Roll, Wish};
 pub use context::settings::{Acks, Doors};
 pub use maintenance::move_queue::MoveBudget;
 pub use mesh::batch::MeshBatch;
@@ -60,7 +60,7 @@ use piccolo_schema::time::{Moment, Now};
 use crate::disk::DiskSettings;
 use crate::disk::journal::Journal;
 use crate::disk::message::{Block, DiskNews, Lot};
-use crate::disk::shelf::Shelf;
+use crate::disk::replay::Replay;
 use crate::store::KeyHasher;
 use crate::store::record::NotARecord;
 use around::Around;
@@ -150,6 +150,7 @@ impl Shard {
         match control {
             Control::Enter { cluster, create } => {
                 around.context.enter(cluster);
+                slots.end_replay(&mut around.context);
                 if create {
                     slots.begin_all(around);
                 }
@@ -191,8 +192,9 @@ impl Shard {
 
 /// Its log.
 impl Shard {
-    /// Keeps its keys in the log of this cluster; writes wait once so many bytes are not on disk.
-    pub(crate) fn keep_on_disk(
+    /// Keeps its keys in a log, which is of this cluster unless it is new. Writes wait once so many
+    /// bytes are not on disk.
+    pub fn keep_on_disk(
         &mut self,
         settings: &DiskSettings,
         cluster: ClusterId,
@@ -200,25 +202,29 @@ impl Shard {
     ) {
         let (context, hasher) = (&mut self.around.context, KeyHasher::new(cluster));
         let journal = Journal::new(context.index, settings.sync, hasher, unsynced_bytes_max);
-        let shelf = Shelf::new(hasher, |slot| self.slots.shard_of(slot) == context.index);
-        self.slots.feed.log_to(Durability::new(journal, shelf));
+        let replay = Replay::new(hasher, |slot| self.slots.shard_of(slot) == context.index);
+        self.slots.feed.log_to(Durability::new(journal, replay));
         context.settings.disk = Some(settings.clone());
     }
 
-    /// Takes in the next items of the log. Slots begin with them when the cluster is entered.
-    pub(crate) fn replay(&mut self, lot: &Lot) -> Result<(), NotARecord> {
-        let shelf = self.slots.feed.disk.as_mut().and_then(|disk| disk.shelf.as_mut());
-        shelf.ok_or(NotARecord)?.replay(lot)
+    /// Takes in the next items of the log. All of them come before the cluster is entered.
+    ///
+    /// # Errors
+    ///
+    /// They cannot be applied.
+    pub fn replay(&mut self, lot: &Lot) -> Result<(), NotARecord> {
+        let replay = self.slots.feed.disk.as_mut().and_then(|disk| disk.replay.as_mut());
+        replay.ok_or(NotARecord)?.take_in(lot)
     }
 
     /// Takes in how far the disk is.
-    pub(crate) fn hear_disk(&mut self, news: DiskNews) {
+    pub fn hear_disk(&mut self, news: DiskNews) {
         self.slots.hear_disk(&mut self.around, news);
         self.pass_up();
     }
 
     /// The next block that is to be written; with `all`, one that is not due yet, too.
-    pub(crate) fn take_block(&mut self, all: bool) -> Option<Block> {
+    pub fn take_block(&mut self, all: bool) -> Option<Block> {
         let journal = &mut self.slots.feed.disk.as_mut()?.journal;
         if all {
             journal.flush();

@@ -49,7 +49,7 @@ impl Shard {
         self.around.peers.write(&mut self.around.context);
         self.pass_up();
         self.clients.end_turn(&self.slots, &mut self.around);
-        self.slots.write_journal(self.around.context.now);
+        self.slots.write_journal(&self.around.context);
         self.slots.bury();
         let context = &mut self.around.context;
         self.maintenance.publish(&mut self.slots, context);
@@ -62,6 +62,7 @@ impl Shard {
         let context = &self.around.context;
         if let Some(disk) = &mut self.slots.feed.disk
             && disk.begin_turn(context.now, &context.shared, context.index)
+            && context.counters.slots_led > 0
         {
             self.clients.hold_writes(context.now.moment + DISK_WAIT);
         }

@@ -25,6 +25,8 @@ pub(crate) struct Budget {
     pub(crate) snapshots: u8,
     /// Followers that give their copies up.
     pub(crate) losses: u8,
+    /// Replicas that go on in a new era.
+    pub(crate) revivals: u8,
 }
 
 impl Budget {
@@ -39,6 +41,7 @@ impl Budget {
         absences: 0,
         snapshots: 0,
         losses: 0,
+        revivals: 0,
     };
 
     /// For the time before.
@@ -52,7 +55,7 @@ impl Budget {
 
     /// Whether everything has happened that changes who holds what.
     pub(crate) fn is_spent(self) -> bool {
-        [self.writes, self.deaths, self.steps, self.absences, self.losses] == [0; 5]
+        [self.writes, self.deaths, self.steps, self.absences, self.losses, self.revivals] == [0; 6]
     }
 
     /// What is left for this to happen.
@@ -64,6 +67,7 @@ impl Budget {
             Event::Rebalance(_) => Some(&mut self.steps),
             Event::GoOn(_) => Some(&mut self.absences),
             Event::Open(_) => Some(&mut self.snapshots),
+            Event::Revive => Some(&mut self.revivals),
             Event::GiveUp => Some(&mut self.losses),
             Event::Receive { .. } | Event::Epoch { .. } | Event::Walk | Event::Renew(_) => None,
         }

@@ -16,7 +16,7 @@ mod world;
 use bounds::{Bounds, THREE};
 use budget::Budget;
 use piccolo_schema::ids::NodeId;
-use replica::Known;
+use replica::{Known, reign};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use world::{Action, World};
 
@@ -65,7 +65,7 @@ impl Model for Checked {
     }
 
     fn within_boundary(&self, world: &World) -> bool {
-        world.replicas().all(|(_, _, group)| group.term().0 <= self.bounds.terms)
+        world.replicas().all(|(_, _, group)| reign(group).0 <= self.bounds.terms)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -289,6 +289,31 @@ fn only_copy() {
         members: one,
         desired,
         terms,
+        left,
+        ..SETTLED
+    });
+}
+
+/// Two of four forget. One goes on in a new era and takes the other in, which may lead still and
+/// hear late what was acknowledged.
+#[test]
+fn new_era() {
+    let left = Budget {
+        writes: bound(1, 2),
+        deaths: 2,
+        revivals: 1,
+        steps: 1,
+        snapshots: 1,
+        resumes: bound(0, 1),
+        ..Budget::NONE
+    };
+    let (desired, in_flight) = (&[IDS[1], IDS[0]], bound(2, 3));
+    exhaust(Bounds {
+        name: "new era",
+        voters: &IDS,
+        members: &IDS,
+        desired,
+        in_flight,
         left,
         ..SETTLED
     });

@@ -14,6 +14,9 @@ use crate::{Node, id, node_of};
 /// Both ends of every snapshot see the same ring.
 const RING: u64 = 1;
 
+/// By which the term rises with the era.
+const REVIVAL_TERMS: u32 = 256;
+
 /// Which writes a replica holds, one bit each. Each has a key of its own, whose hash is the number
 /// of the bit.
 pub(crate) type Writes = u8;
@@ -58,6 +61,8 @@ pub(crate) enum Event {
     Renew(Node),
     /// A follower cannot read a change that it was sent.
     GiveUp,
+    /// It goes on in a new era, if no leader counts on it.
+    Revive,
 }
 
 /// A message under way.
@@ -170,12 +175,15 @@ impl Acting {
             Event::Walk => walk(group, *entries, &mut out),
             Event::Renew(node) => group.link_renewed(id(node), &mut out),
             Event::GiveUp => group.give_up(group.last(), &mut out),
+            Event::Revive if group.is_free(given, &mut Vec::new()) => {
+                group.revive(Default::default(), &mut out);
+            }
             Event::Write(key) if group.serves() => {
                 *entries |= 1 << key;
                 pending.push((group.next_version(), 1 << key));
                 write(group, key, &mut out);
             }
-            Event::Write(_) => {}
+            Event::Write(_) | Event::Revive => {}
         }
         out
     }
@@ -187,7 +195,7 @@ impl Acting {
             Effect::BeginAside | Effect::DropAside => replica.aside = 0,
             Effect::AddAside(records) => replica.aside |= records[0],
             Effect::InstallAside => replica.entries = std::mem::take(&mut replica.aside),
-            Effect::Leads => self.led = replica.group.as_ref().map(Group::term),
+            Effect::Leads => self.led = replica.group.as_ref().map(reign),
             Effect::Committed => {
                 let committed = replica.group.as_ref().unwrap().committed();
                 let told = replica.pending.extract_if(.., |(version, _)| *version <= committed);
@@ -202,6 +210,11 @@ impl Acting {
             Effect::Serves | Effect::Follows | Effect::Send { .. } => {}
         }
     }
+}
+
+/// The term of a replica, with the leap into a new era counted as one.
+pub(crate) fn reign(group: &Group) -> Term {
+    Term(group.term().0 % REVIVAL_TERMS + group.term().0 / REVIVAL_TERMS)
 }
 
 fn records(writes: Writes) -> Records {
@@ -234,7 +247,7 @@ impl Replica {
     }
 
     pub(crate) fn term(&self) -> Option<Term> {
-        self.group.as_ref().map(Group::term)
+        self.group.as_ref().map(reign)
     }
 
     /// Whether they stand at the same change and hold different entries.

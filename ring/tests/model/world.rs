@@ -8,7 +8,7 @@ use crate::budget::Budget;
 use crate::judge::Fault;
 use crate::kept::Kept;
 use crate::replica::{Event, Known, Replica, Sent, Writes};
-use crate::{NODES, Node, TERMS_MAX, id};
+use crate::{NODES, Node, TERMS_MAX, id, node_of};
 
 /// Slots of a world at most.
 pub(crate) const SLOTS: usize = 2;
@@ -189,6 +189,12 @@ impl World {
     }
 
     fn spend(&mut self, event: Event) {
+        if event == Event::Revive {
+            // What the dead had promised has run out by then.
+            for node in (0..NODES).filter(|node| self.dead >> node & 1 == 1) {
+                self.epochs[node] = [u8::MAX; NODES];
+            }
+        }
         self.written += u8::from(matches!(event, Event::Write(_)));
         if let Some(left) = self.left.of(event) {
             *left -= 1;
@@ -232,6 +238,14 @@ impl World {
         lost.map(|(at, _)| Action::Lose { at: at as u8 })
     }
 
+    /// Whether a roll call may say so: most voters have forgotten, and nobody holds more.
+    fn may_revive(&self, slot: u8, group: &Group) -> bool {
+        let voters = group.config().voters.iter().filter(|voter| self.lives(node_of(**voter)));
+        self.left.revivals > 0
+            && voters.count() < group.config().majority()
+            && self.replicas().all(|(of, _, other)| of != slot || other.last() <= group.last())
+    }
+
     /// Every step that may follow.
     pub(crate) fn actions(&self, bounds: &Bounds, actions: &mut Vec<Action>) {
         for at in (0..self.net.len()).filter(|at| self.may_arrive(*at)) {
@@ -245,6 +259,10 @@ impl World {
                 }
             };
             add(Event::Resume, false);
+            if self.may_revive(slot, group) {
+                add(Event::Revive, false);
+                add(Event::Revive, true);
+            }
             if !group.is_leader() {
                 add(Event::GiveUp, false);
                 if bounds.candidates.contains(&id(node)) {
@@ -254,7 +272,10 @@ impl World {
                 continue;
             }
             add(Event::Write(self.written), false);
-            add(Event::Rebalance(bounds.desired), false);
+            // Steps are kept for the new era, if one is to come.
+            if self.left.revivals == 0 {
+                add(Event::Rebalance(bounds.desired), false);
+            }
             add(Event::Open(self.left.snapshots), false);
             add(Event::Walk, false);
             for of in (0..NODES as Node).filter(|of| *of != node && self.lives(*of)) {

@@ -5,6 +5,7 @@
 mod conversation;
 mod datagram;
 mod frame;
+mod log;
 mod rdb;
 mod resp;
 mod saved;
@@ -41,6 +42,17 @@ fn commands_stand_damage() {
 fn rdb_files_stand_damage() {
     let files = saved::files();
     for_seeds("rdb_files_stand_damage", 0..INPUTS, |seed| rdb::hear(&damaged(seed, 1, &files)));
+}
+
+#[test]
+fn items_of_a_log_stand_damage() {
+    let put = [&[1, 0][..], &[1; 8], &[1, 0, 0, 0, 1, 0, 0, 0], b"kv"].concat();
+    let change = [&[1, 0, 0, 0][..], &[1; 8], &(put.len() as u32).to_le_bytes(), &put].concat();
+    let items = [change, [&[5, 0, 0, 0][..], &[2; 16]].concat(), vec![6, 0, 0, 0]];
+    assert!(log::hear(&items.concat()));
+    for_seeds("items_of_a_log_stand_damage", 0..INPUTS / 40, |seed| {
+        log::hear(&damaged(seed, 0, &items));
+    });
 }
 
 /// The reader damages true datagrams itself, as its input says.

@@ -214,7 +214,7 @@ fn wrong_command_lines_say_what_to_do_in_one_line() {
         (&["--create", "--shards", "many"], "shards"),
         (&["--create", "--pin", "sometimes"], "pin"),
         (&["--create", "--max-memory", "lots"], "max-memory"),
-        (&["--join", "127.0.0.1:1", "--data-dir", &data], "data-dir"),
+        (&["--join", "127.0.0.1:1", "--data-dir", &data, "--members-dir", &data], "data-dir"),
         (&["--create", "--replicas", "6"], "replicas"),
         (&["--create", "--name", ""], "name"),
     ];

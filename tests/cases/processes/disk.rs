@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::harness::process::{folder, piccolo, run, run_well, show};
-use crate::harness::wait::pass;
-use crate::harness::{Client, Node, Reply, Stopwatch, until};
+use crate::harness::process::{folder, piccolo, run, run_well};
+use crate::harness::{Client, Node, Reply, until};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -42,63 +40,6 @@ fn contents(client: &mut Client) -> BTreeMap<String, [Reply; 2]> {
     let entry =
         |key: String| (key.clone(), ["GET", "PEXPIRETIME"].map(|name| client.call(&[name, &key])));
     keys.iter().map(Reply::text).map(entry).collect()
-}
-
-/// Counts up until the node is gone. Returns when each number was acknowledged, and the last.
-fn count(address: SocketAddr, key: &str, watch: Stopwatch) -> (Vec<Duration>, i64) {
-    let (mut client, mut times, mut last) = (Client::connect(address), Vec::new(), 0);
-    while let Ok(reply) = client.try_call(&["INCR", key]) {
-        let Reply::Integer(number) = reply else { panic!("{reply:?}") };
-        times.push(watch.passed());
-        last = number;
-    }
-    (times, last)
-}
-
-/// Kills a node under load again and again. Returns for each time how old the oldest write was that
-/// had been acknowledged and is lost, sorted.
-fn losses(sync: &str) -> Vec<Option<Duration>> {
-    let kills: u64 = std::env::var("PICCOLO_CRASHES").map_or(5, |count| count.parse().unwrap());
-    let mut node = node_on(&folder("disk-kill").join("data"), sync);
-    let (keys, address) = (["k", "k1", "k2", "k3", "k4", "k5", "k6", "k7"], node.client);
-    let (mut losses, mut writes) = (Vec::new(), 0);
-    start(&mut node);
-    for kill in 0..kills {
-        let watch = Stopwatch::start();
-        let counted = std::thread::scope(|scope| {
-            let counters = keys.map(|key| scope.spawn(move || count(address, key, watch)));
-            pass(Duration::from_millis(150 + kill * 37 % 200));
-            node.kill();
-            counters.map(|counter| counter.join().unwrap())
-        });
-        let end =
-            counted.iter().filter_map(|(times, _)| times.last().copied()).max().unwrap_or_default();
-        let mut client = start(&mut node);
-        let lost = keys.iter().zip(&counted).filter_map(|(key, (times, last))| {
-            let Reply::Integer(kept) = client.call(&["INCRBY", key, "0"]) else { panic!("{key}") };
-            writes += times.len();
-            (kept < *last).then(|| end.saturating_sub(times[times.len() - (last - kept) as usize]))
-        });
-        losses.push(lost.max());
-    }
-    losses.sort_unstable();
-    let (median, most) = (losses[losses.len() / 2], losses[losses.len() - 1]);
-    show(&format!(
-        "{sync}: {kills} kills, {writes} writes; lost: median {median:?}, most {most:?}"
-    ));
-    assert!(writes > 0);
-    losses
-}
-
-#[test]
-fn with_always_a_kill_loses_nothing_that_was_acknowledged() {
-    assert!(losses("always").iter().all(Option::is_none));
-}
-
-#[test]
-fn with_everysec_a_kill_loses_the_last_moment_at_most() {
-    let losses = losses("everysec");
-    assert!(losses[losses.len() / 2] < Some(Duration::from_millis(100)), "{losses:?}");
 }
 
 #[test]
@@ -144,14 +85,25 @@ fn a_directory_that_cannot_be_used_says_why() {
         let (status, printed) = run(&mut node.command());
         assert!(status.code() == Some(code) && printed.contains(words), "{status}: {printed}");
     };
-    let mut newcomer = Node::new("b", &case).flags(["--join", &node.peer.to_string()]);
-    newcomer.start();
+    let mut stranger = node_on(&case.join("other"), "always");
+    stranger.name = "b".into();
+    start(&mut stranger).call(&["SET", "k", "own"]);
+    stranger.stop();
+    let mut stranger = Node::new("b", &case).flags([
+        "--join",
+        &node.peer.to_string(),
+        "--data-dir",
+        case.join("other").to_str().unwrap(),
+    ]);
+    assert_eq!(start(&mut stranger).call(&["GET", "k"]), Reply::bulk(b"own"));
     refused(node_on(&data, "always"), 1, &format!("in use by process {}", node.running().pid()));
-    until(LIMIT, "a newcomer is told", || {
-        let printed = newcomer.running().printed();
-        printed.contains("stays alone").then_some(()).ok_or(printed)
-    });
+    assert!(stranger.running().printed().contains("directory keeps it here"));
     node.stop();
+    refused(
+        Node::new("a", &case).flags(["--create", "--members-dir", data.to_str().unwrap()]),
+        2,
+        "holds keys",
+    );
     let mut other = node_on(&data, "always");
     other.name = "b".into();
     refused(other, 2, "belongs to the node a");

@@ -27,6 +27,7 @@ mod long_values;
 mod membership;
 mod native;
 mod open_files;
+mod outage;
 mod prometheus;
 mod real_input;
 mod recovery;

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_engine::node::{Node, NodeAction, NodeConfig};
+use piccolo_engine::node::{Keeps, Node, NodeAction, NodeConfig};
 use piccolo_schema::time::Moment;
 
 use super::scenarios::Setting;
@@ -40,7 +40,7 @@ struct Idle {
 impl Idle {
     /// Nodes around the cores of that world.
     fn new(world: &mut World) -> Self {
-        let config = NodeConfig { has_disk: false, down_grace: seconds(30) };
+        let config = NodeConfig { keeps: Keeps::Nothing, down_grace: seconds(30) };
         let now = world.now;
         let node = |node: &mut super::world::Node| {
             let gossip = node.gossip.take().expect("every node runs");

@@ -1,8 +1,12 @@
 //! One seed: a cluster, its clients, a series of troubles, and what must hold at the end.
 
+mod disks;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use piccolo_engine::disk::SyncPolicy;
+use piccolo_engine::node::Keeps;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
@@ -48,6 +52,10 @@ pub struct Outcome {
 struct Play {
     world: World,
     copies: usize,
+    /// That of all disks, if there are any.
+    sync: Option<SyncPolicy>,
+    /// The first host still has the directory with which it created the cluster.
+    has_first_disk: bool,
     outcome: Outcome,
     /// Links are torn while something else goes on.
     tears: bool,
@@ -88,14 +96,19 @@ impl Play {
         // One more host for a node that joins later.
         let shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
         let mut world = World::with_copies(seed, &shards, copies);
+        let (always, everysec) = (Some(SyncPolicy::Always), Some(SyncPolicy::EverySecond));
+        let sync = [None, everysec, always, always][rng.random_range(0..4)];
+        if let Some(sync) = sync {
+            (0..=nodes).for_each(|host| world.give_drive(host, Keeps::Keys, sync));
+        }
         begin_all(&mut world, nodes);
         world.settle(60 * SECOND);
         world.checkers.slow = true;
         let hosts: Vec<usize> = (0..=nodes).collect();
         world.add_sharing_clients(rng.random_range(4..=8), &hosts, rng.random_range(1..=5));
         let (outcome, tears, thin) = (Outcome::default(), false, false);
-        let mut play = Self { world, copies, outcome, tears, thin };
-        play.note(0, &format!("{nodes} nodes, {copies} copies, shards {shards:?}"));
+        let mut play = Self { world, copies, sync, has_first_disk: true, outcome, tears, thin };
+        play.note(0, &format!("{nodes} nodes, {copies} copies, shards {shards:?}, sync {sync:?}"));
         play
     }
 
@@ -155,6 +168,9 @@ impl Play {
                 self.world.start(idle.unwrap_or(victim), &Begin::Join(others));
                 self.run(0, 6000);
             }
+            _ if Trouble::OF_DISKS.contains(&trouble) => {
+                self.disk_trouble(trouble, victim, &others);
+            }
             _ => self.silence(trouble, victim, &others),
         }
     }
@@ -171,11 +187,16 @@ impl Play {
     }
 
     fn draw(&mut self, may_join: bool) -> Trouble {
+        if self.sync.is_some() && self.world.time.chance(0.6) {
+            let drawn = Trouble::OF_DISKS.get(self.world.time.below(Trouble::OF_DISKS.len() + 2));
+            let bearable = drawn.filter(|drawn| **drawn != Trouble::Loss || self.copies == 3);
+            return bearable.copied().unwrap_or(Trouble::PowerCut);
+        }
         // What most can go wrong with. With fewer copies something would be lost.
         if self.copies == 3 && self.world.time.chance(0.3) {
             return Trouble::Crash;
         }
-        let others = Trouble::ALL.into_iter().filter(|trouble| match trouble {
+        let others = Trouble::COMMON.into_iter().filter(|trouble| match trouble {
             Trouble::Crash => false,
             Trouble::Join => may_join,
             _ => true,
@@ -236,6 +257,11 @@ impl Play {
         self.world.quiet_clients();
         self.world.read_shared();
         let (world, mut outcome) = (self.world, self.outcome);
+        let lost = world
+            .said
+            .iter()
+            .find(|(_, text)| text.contains("anew here") || text.contains("no whole image"));
+        assert!(self.sync.is_none() || lost.is_none(), "{lost:?}\n{}", world.describe());
         match world.sharing.judge() {
             Ok(crowded) => outcome.crowded = crowded,
             Err(story) => panic!("{story}\n{}", world.describe()),

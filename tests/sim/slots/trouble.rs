@@ -19,11 +19,36 @@ pub enum Trouble {
     Mute,
     /// Two nodes do not hear each other.
     Apart,
+    /// Some machines lose their power, and are started again.
+    PowerCut,
+    /// All do.
+    Outage,
+    /// All do, and one stays away or has lost its disk.
+    Loss,
+    /// All nodes are told to stop, and are started again.
+    Shutdown,
+    /// A node leaves for good with its disk, and then the power goes.
+    Leave,
+    /// A disk stands still.
+    StuckDisk,
+    /// A disk is full.
+    FullDisk,
 }
 
 impl Trouble {
-    /// All.
-    pub const ALL: [Self; 8] = [
+    /// Those of nodes with disks.
+    pub const OF_DISKS: [Self; 7] = [
+        Self::PowerCut,
+        Self::Outage,
+        Self::Loss,
+        Self::Shutdown,
+        Self::Leave,
+        Self::StuckDisk,
+        Self::FullDisk,
+    ];
+
+    /// Those of any node.
+    pub const COMMON: [Self; 8] = [
         Self::Crash,
         Self::Restart,
         Self::Join,
@@ -41,7 +66,7 @@ impl Trouble {
             Self::Deaf => (false, true, others.len()),
             Self::Mute => (true, false, others.len()),
             Self::Apart => (false, false, 1),
-            Self::Crash | Self::Restart | Self::Join | Self::Pause => return Vec::new(),
+            _ => return Vec::new(),
         };
         let ways = others[..reach].iter().flat_map(|other| {
             [(!hears).then_some((*other, victim)), (!heard).then_some((victim, *other))]

@@ -14,6 +14,8 @@ pub(super) fn log(shared: &[Shared], to: &mut Families) {
     let lag = journals().map(|journal| journal.lag_micros.get()).max().unwrap_or(0);
     to.gauge("piccolo_log_unsynced_seconds", "Age of the oldest change that is not on disk.")
         .fraction(lag as f64 / 1e6);
+    to.histogram("piccolo_log_sync_seconds", "Time that the disk takes for a sync.")
+        .durations(&[], [&log.syncs].into_iter());
     to.counter("piccolo_log_failures_total", "Writes and syncs that the disk has failed.")
         .is(log.failures.get());
     to.gauge("piccolo_log_state", "How the disk is: 0 well, 1 late, 2 full, 3 failing.")

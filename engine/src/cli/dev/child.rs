@@ -45,7 +45,9 @@ impl Plan {
         flags: &DevFlags,
     ) -> Result<Self, CliError> {
         let name = format!("node-{}", index + 1);
-        let arguments = arguments(&name, ports, seed, flags);
+        let mut arguments = arguments(&name, ports, seed, flags);
+        arguments
+            .extend(directory(index, flags).map(|path| format!("--data-dir={}", path.display())));
         Ok(Self { name, program: this_program()?, arguments, health: ports.admin() })
     }
 
@@ -136,6 +138,13 @@ impl Child {
     }
 }
 
+/// Where the node of that index keeps its keys. One that a single node has used stays the first's.
+pub(super) fn directory(index: usize, flags: &DevFlags) -> Option<PathBuf> {
+    let all = flags.data_dir.as_ref()?;
+    let is_own = index == 0 && all.join("node").is_file();
+    Some(if is_own { all.clone() } else { all.join(format!("node-{}", index + 1)) })
+}
+
 fn arguments(name: &str, ports: Ports, seed: Option<SocketAddr>, flags: &DevFlags) -> Vec<String> {
     let mut arguments = vec![
         "serve".to_owned(),
@@ -148,7 +157,6 @@ fn arguments(name: &str, ports: Ports, seed: Option<SocketAddr>, flags: &DevFlag
         format!("--pin={}", flags.pin),
         format!("--log-level={}", flags.log_level),
     ];
-    arguments.extend(flags.data_dir.iter().map(|path| format!("--data-dir={path}")));
     arguments.push(seed.map_or_else(|| "--create".into(), |seed| format!("--join={seed}")));
     arguments
 }

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
+use piccolo_gossip::Roster;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use piccolo_schema::time::Now;
 
-use super::simulated::{Dice, Disk};
 use crate::disk::bytes::check;
-use crate::disk::journal::{Journal, SlotState};
-use crate::disk::node_file::NodeFile;
-use crate::disk::reader::Reader;
-use crate::disk::shelf::Shelf;
-use crate::disk::writer::{Chain, Writer};
-use crate::disk::{DiskError, SyncPolicy};
+use crate::disk::journal::Journal;
+use crate::disk::replay::Replay;
+use crate::disk::simulated::{Dice, Disk};
+use crate::disk::stand::{Holdings, SlotState, Stand};
+use crate::disk::{DiskError, Opening, SyncPolicy, Writer};
 use crate::lender::Lender;
 use crate::store::apply::apply_record;
 use crate::store::record::{Patch, Record};
@@ -46,8 +45,7 @@ impl Past {
     fn state(&self, index: usize) -> SlotState<'_> {
         SlotState {
             slot: Slot::of_hash(index as u16),
-            era: Era::FIRST,
-            last: self.last,
+            stand: Stand { era: Era::FIRST, last: self.last },
             table: &self.table,
         }
     }
@@ -62,24 +60,36 @@ impl Past {
     }
 }
 
+/// The slots of the shard of this number, among all.
+struct Share<'a>(usize, &'a [Past]);
+
+impl Holdings for Share<'_> {
+    fn slot_at(&self, place: usize) -> Option<Slot> {
+        Slot::all().take(SLOTS).nth(place * SHARDS + self.0)
+    }
+
+    fn state(&self, slot: Slot) -> Option<SlotState<'_>> {
+        Some(self.1[slot.index()].state(slot.index()))
+    }
+}
+
 impl Life {
     pub(super) fn start(disk: &Disk, policy: SyncPolicy, seed: u64) -> Result<Self, DiskError> {
-        let mut disk = disk.clone();
-        let node = NodeFile::read_or_create(&mut disk, CLUSTER, "a")?;
-        let (mut reader, mut shelf) =
-            (Reader::open(&mut disk, &node)?, Shelf::new(HASHER, |slot| slot.index() < SLOTS));
-        while let Some(lot) = reader.next_lot(&mut disk)? {
-            shelf.replay(&lot).map_err(|_| DiskError::Senseless)?;
+        let mut opening = Opening::new(disk.clone(), "a")?;
+        let mut replay = Replay::new(HASHER, |slot| slot.index() < SLOTS);
+        while let Some(lot) = opening.next_lot()? {
+            replay.take_in(&lot).map_err(|_| DiskError::Senseless)?;
         }
-        let chain = Chain::resume(disk, node, &reader, NodeId(seed.into()))?;
+        opening.segment_bytes = SEGMENT_BYTES as u64;
+        let mut writer = opening.into_writer(NodeId(seed.into()), policy, SHARDS as u16)?;
+        writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
         let mut journals = [0, 1].map(|shard| Journal::new(shard, policy, HASHER, SEGMENT_BYTES));
         let slots = (0..SLOTS).map(|index| {
-            let shelved = shelf.take(Slot::of_hash(index as u16));
+            let read = replay.take(Slot::of_hash(index as u16));
             let (is_new, last) =
-                (shelved.table.is_none(), Version { term: Term(shelved.last.term.0 + 1), seq: 0 });
-            let mut past =
-                Past { table: shelved.table.unwrap_or_default(), last, states: Vec::new() };
-            journals[index % SHARDS].rewritten.set(past.state(index).slot, shelved.is_rewritten);
+                (read.table.is_none(), Version { term: Term(read.stand.last.term.0 + 1), seq: 0 });
+            let mut past = Past { table: read.table.unwrap_or_default(), last, states: Vec::new() };
+            journals[index % SHARDS].rewritten.set(past.state(index).slot, read.is_rewritten);
             if is_new {
                 journals[index % SHARDS].replace(&past.state(index));
             }
@@ -87,7 +97,6 @@ impl Life {
             past
         });
         let slots = slots.collect();
-        let writer = Writer::new(chain, policy, SEGMENT_BYTES as u64, SHARDS as u16);
         Ok(Self {
             writer,
             journals,
@@ -123,28 +132,33 @@ impl Life {
         apply_record(&mut past.table, HASHER, &record, &Lender::default()).unwrap();
         let mut records = Vec::new();
         record.write(&mut records);
-        let ticket = match self.dice.below(40) {
-            0 => journal.replace(&past.state(index)),
-            _ => journal.change(past.state(index).slot, version, &records),
-        };
-        past.note(ticket);
+        let slot = past.state(index).slot;
+        match self.dice.below(40) {
+            0 => drop(journal.replace(&past.state(index))),
+            1 => journal.lapse(slot),
+            _ => journal.change(slot, version, &records),
+        }
+        past.note(if journal.has_lapsed(slot) { u64::MAX } else { journal.ticket() });
     }
 
     /// Time passes, and shards and writer have a turn.
     pub(super) fn turn(&mut self, millis: u64) {
         self.now.moment = self.now.moment + Duration::from_millis(millis);
         for (shard, journal) in self.journals.iter_mut().enumerate() {
-            let index = |place| place * SHARDS + shard;
-            journal.end_turn(self.now, |place| {
-                Some(self.slots.get(index(place))?.state(index(place)))
-            });
+            journal.end_turn(self.now, &Share(shard, &self.slots));
             std::iter::from_fn(|| journal.take_block()).for_each(|block| self.writer.push(block));
         }
         let data: usize = self.slots.iter().map(|past| past.table.bytes()).sum();
         // Whoever makes it fail looks at what follows.
         drop(self.writer.work(self.now, Some(data as u64)));
         for (index, past) in self.slots.iter_mut().enumerate() {
-            let synced = self.journals[index % SHARDS].hear(self.writer.news(index % SHARDS));
+            let journal = &mut self.journals[index % SHARDS];
+            if !journal.has_lapsed(past.state(index).slot) {
+                past.states
+                    .iter_mut()
+                    .for_each(|(ticket, _)| *ticket = journal.ticket().min(*ticket));
+            }
+            let synced = journal.hear(self.writer.news(index % SHARDS));
             let certain = past.states.partition_point(|(ticket, _)| *ticket <= synced);
             past.states.drain(..certain - 1);
         }

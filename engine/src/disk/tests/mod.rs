@@ -1,5 +1,4 @@
 mod life;
-mod simulated;
 
 use std::time::Duration;
 
@@ -9,12 +8,12 @@ use proptest::prelude::*;
 use super::backup::Backup;
 use super::message::{DiskTrouble, Lot};
 use super::node_file::{NodeFile, framed};
+use super::replay::Replay;
 use super::segment::{BLOCK_HEAD_BYTES, name_of};
-use super::shelf::Shelf;
+use super::simulated::{Dice, Disk};
 use super::{Directory, DiskError, SyncPolicy};
 use crate::store::KeyHasher;
 use life::{CLUSTER, Life};
-use simulated::{Dice, Disk};
 
 const POLICIES: [SyncPolicy; 3] = [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::Never];
 /// Of a scene with several segments, and a rewrite that ends.
@@ -51,7 +50,7 @@ fn a_power_cut_at_any_call_loses_nothing_that_was_said_to_be_on_disk() {
     at_each_call(
         |disk, call| disk.0.borrow_mut().dies_at = Some(call),
         |disk, before| {
-            disk.0.borrow_mut().cut_power();
+            disk.cut_power();
             let mut next = start(disk).unwrap();
             let follows = before.is_none_or(|before| next.follows(&before));
             // It ends the rewrite that may have been under way.
@@ -68,7 +67,7 @@ fn a_failure_of_any_call_loses_nothing_at_all() {
         |disk, life| {
             let Some(mut life) = life else { return start(disk).is_ok() };
             let recovers = life.settle() && life.writer.trouble().is_none();
-            disk.0.borrow_mut().cut_power();
+            disk.cut_power();
             recovers
                 && life.writer.report.failures == 1
                 && start(disk).is_ok_and(|next| next.follows(&life))
@@ -91,7 +90,7 @@ proptest! {
             disk.0.borrow_mut().dies_at = Some(calls + dies);
             disk.0.borrow_mut().fails_at = Some(calls + fails);
             life.run(&disk, TURNS);
-            if end == 0 { disk.0.borrow_mut().kill() } else { disk.0.borrow_mut().cut_power() }
+            if end == 0 { disk.kill() } else { disk.cut_power() }
             let next = Life::start(&disk, POLICIES[policy], seed ^ number).unwrap();
             prop_assert!(next.follows(&life), "life {number}");
             life = next;
@@ -100,12 +99,12 @@ proptest! {
 
     #[test]
     fn items_of_any_bytes_are_applied_or_refused(
-        rest in prop::collection::vec(prop::sample::select(&[0, 0, 0, 0, 1, 2, 3, 4][..]), 0..200),
+        rest in prop::collection::vec(prop_oneof![Just(0), 1..=6_u8], 0..200),
     ) {
-        let mut shelf = Shelf::new(KeyHasher::new(CLUSTER), |slot| slot.index() == 0);
+        let mut replay = Replay::new(KeyHasher::new(CLUSTER), |slot| slot.index() == 0);
         let begins = [2, 0, 0, 0, 1];
         let lot = Lot { items: [&begins[..], &rest].concat().into(), of_rewrite: false };
-        let refused = shelf.replay(&lot).is_err();
+        let refused = replay.take_in(&lot).is_err();
         prop_assert!(refused || rest.first() != Some(&0), "no item is of kind 0");
     }
 }
@@ -158,11 +157,11 @@ fn files_that_are_missing_cut_foreign_or_newer_are_named_and_nothing_is_changed(
         assert!(told(&|disk| disk.remove(&name)).starts_with(&format!("{name} is missing")));
     }
     assert!(told(&|disk| disk.truncate(&name_of(1), 72)).contains("damaged at byte 72"));
-    assert!(told(&|disk| disk.write("node", 0, &framed(2, b"?"))).starts_with("has format 2"));
+    assert!(told(&|disk| disk.write("node", 0, &framed(99, b"?"))).starts_with("has format 99"));
     assert!(told(&|disk| disk.remove("node").and(disk.remove("node.copy"))).contains("`node`"));
     let other = |disk: &mut Disk| {
         let mut node = NodeFile::read(disk).unwrap().unwrap();
-        node.cluster = ClusterId(2);
+        node.roster.cluster = ClusterId(2);
         node.write(disk)
     };
     assert!(told(&other).contains("of another cluster"));
@@ -179,7 +178,7 @@ fn a_backup_has_all_up_to_the_damage() {
         let (mut backup, mut copy) = (Backup::check(&mut disk).unwrap(), Disk::default());
         assert_eq!(backup.damage.is_some(), is_damaged);
         backup.copy(&mut disk, &mut copy).unwrap();
-        copy.0.borrow_mut().cut_power();
+        copy.cut_power();
         assert!(start(&copy).unwrap().follows(&life));
     }
 }
@@ -196,7 +195,7 @@ fn a_disk_that_others_fill_takes_writes_again_once_there_is_room() {
     assert!(disk.clone().names().unwrap().len() < 8, "tries leave no files");
     disk.0.borrow_mut().capacity = None;
     assert!(life.settle() && life.journals[0].trouble().is_none());
-    disk.0.borrow_mut().cut_power();
+    disk.cut_power();
     assert!(start(&disk).unwrap().follows(&life));
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 
 use crate::disk::directory::Directory;
@@ -48,7 +49,9 @@ impl<D: Directory> Chain<D> {
         life: NodeId,
     ) -> io::Result<Self> {
         // A process that was killed has left its last words with the system only.
-        node.make_sure(&mut directory)?;
+        if node.roster.cluster.is_some() {
+            node.make_sure(&mut directory)?;
+        }
         let mut closed = BTreeMap::new();
         for found in &reader.segments {
             let (number, name) = (found.head.number, name_of(found.head.number));
@@ -59,6 +62,17 @@ impl<D: Directory> Chain<D> {
             );
         }
         Ok(Self { directory, node, life, closed, open: None, synced_block: reader.next_block - 1 })
+    }
+
+    /// Whether the node has a cluster, which each segment has to name.
+    pub(super) fn has_cluster(&self) -> bool {
+        self.node.roster.cluster.is_some()
+    }
+
+    /// Says in the file `node` who is in the cluster.
+    pub(super) fn write_roster(&mut self, roster: &Roster) -> io::Result<()> {
+        self.node.roster.clone_from(roster);
+        self.node.write(&mut self.directory)
     }
 
     /// Of all segments.
@@ -85,7 +99,7 @@ impl<D: Directory> Chain<D> {
         self.close_segment();
         let number =
             self.closed.last_key_value().map_or(self.node.segments.start, |(last, _)| last + 1);
-        let (cluster, first_block) = (self.node.cluster, self.synced_block + 1);
+        let (cluster, first_block) = (self.node.roster.cluster, self.synced_block + 1);
         let (head, name) =
             (SegmentHead { cluster, life: self.life, number, first_block }, name_of(number));
         self.directory.write(UNBORN, 0, &head.bytes())?;

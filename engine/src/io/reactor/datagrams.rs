@@ -50,16 +50,15 @@ impl Reactor {
     }
 }
 
-/// Gossip as configured, and the names of its seeds. `on_disk` is the cluster of a data directory.
+/// Gossip as configured, and the names of its seeds.
 pub(super) fn gossip(
     config: &Config,
     me: NodeId,
-    on_disk: Option<ClusterId>,
     now: Now,
 ) -> Result<(Gossip, Vec<String>), ServeError> {
     let fresh = ClusterId(clock::random_u128());
     let (start, seeds) = match &config.start {
-        Start::Create => (GossipStart::Create(on_disk.unwrap_or(fresh)), Vec::new()),
+        Start::Create => (GossipStart::Create(fresh), Vec::new()),
         Start::Join { seeds, expect } => {
             let expect = expect.unwrap_or(0) as u16;
             (GossipStart::Join { expect, cluster_if_created: fresh }, seeds.clone())
@@ -78,14 +77,10 @@ pub(super) fn gossip(
         shards: config.shards.get(),
         copies: config.replicas,
         protocol: PROTOCOL,
-        features: features::SPOKEN,
+        features: features::SPOKEN | config.disk.as_ref().map_or(0, |_| features::DATA_DIRECTORY),
     };
     let seed = clock::random_u128() as u64;
-    let mut rules = GossipConfig::default();
-    if on_disk.is_some() {
-        // Its log would not know what others make of its slots.
-        rules.members_max = 1;
-    }
+    let rules = GossipConfig::default();
     let gossip = Gossip::new(me, start, rules, now.moment, seed).map_err(ServeError::Gossip)?;
     Ok((gossip, seeds))
 }

@@ -54,7 +54,7 @@ impl Reactor {
             return;
         }
         let seconds = self.drain.as_secs();
-        if self.wiring.log.is_some() {
+        if self.wiring.log.is_some() && self.node.members().count() == 1 {
             log::info!("stopping once all is on disk");
         } else if returns {
             log::info!("stopping to be started anew: others lead its slots within {seconds} s");

@@ -1,5 +1,7 @@
 //! What clients are told of the disk: INFO persistence, LASTSAVE and WAITAOF.
 
+use piccolo_schema::features::DATA_DIRECTORY;
+
 use crate::disk::SyncPolicy;
 use crate::disk::message::DiskTrouble;
 use crate::resp::{Args, Reply, number};
@@ -59,7 +61,11 @@ pub(super) fn wait_aof(context: &Context, args: &Args<'_>, reply: &mut Reply<'_>
         Some(SyncPolicy::Always) if args.iter().skip(1).all(is_count) => {
             reply.array(2);
             reply.integer(1);
-            reply.integer(0);
+            reply.integer(if context.members.features & DATA_DIRECTORY == 0 {
+                0
+            } else {
+                context.acknowledging_followers() as i64
+            });
         }
         Some(SyncPolicy::Always) => reply.error("ERR value is not an integer or out of range"),
     }

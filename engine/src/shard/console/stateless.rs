@@ -1,7 +1,5 @@
 //! Answers that depend on no connection.
 
-use piccolo_schema::ids::Slot;
-
 use super::cluster::DISABLED;
 use super::dialogue::Dialogue;
 use super::info::Subject;
@@ -10,8 +8,6 @@ use crate::command;
 use crate::command::SessionCommand;
 use crate::resp::{Args, Reply, number};
 use crate::shard::clients::session::Door;
-use crate::shard::context::settings::Acks;
-
 /// Clients and health checks know the first word, and try again.
 const LOADING: &str = "LOADING this node has not found its cluster yet";
 
@@ -50,13 +46,7 @@ impl Dialogue<'_> {
             SessionCommand::Help => command::help::write(args, reply),
             SessionCommand::Latency => latency::answer(args, reply),
             SessionCommand::Wait => {
-                let owners = self.around.context.wish.placement.owners(Slot::default()).len();
-                let copies = if self.around.context.settings.acks == Acks::Majority {
-                    owners / 2
-                } else {
-                    0
-                };
-                wait(args, copies, reply);
+                wait(args, self.around.context.acknowledging_followers(), reply);
             }
             SessionCommand::WaitAof => persistence::wait_aof(&self.around.context, args, reply),
             SessionCommand::LastSave => {

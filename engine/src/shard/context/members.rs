@@ -66,6 +66,33 @@ pub struct Members {
     pub features: u64,
     /// What this node and each of the others hold of each other.
     pub bonds: Bonds,
+    /// Who has to say what it holds before a slot without a leader goes on.
+    pub roll: Roll,
+}
+
+/// All members that may hold a copy of a slot, be they live or not.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Roll {
+    /// When this node asks them.
+    pub calls: Calls,
+    /// All but this node.
+    pub others: Vec<NodeId>,
+    /// Those of them whose version knows no roll calls.
+    pub unaware: Vec<NodeId>,
+    /// Equal at two nodes that know the same lives of the same members.
+    pub digest: u32,
+}
+
+/// For which slots without a leader a node calls the roll.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Calls {
+    /// For none: all copies are in memory, and their voters say who has them.
+    #[default]
+    Never,
+    /// For those of which it has never known a leader: all members may have been started anew.
+    UntilRouted,
+    /// For all: some member keeps copies on disk.
+    Always,
 }
 
 impl Members {

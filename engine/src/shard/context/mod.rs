@@ -10,7 +10,7 @@ pub(crate) mod slowlog;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 use crate::measures::counters::{Counters, Proto, Shared};
@@ -19,7 +19,7 @@ use crate::store::KeyHasher;
 use control::{Action, ShardConfig};
 use members::{Members, Wish};
 use memory::MemoryLimit;
-use settings::{Doors, Setting, Settings};
+use settings::{Acks, Doors, Setting, Settings};
 use slowlog::Slowlog;
 
 /// What every part of a shard may know and tell.
@@ -87,6 +87,12 @@ impl Context {
     /// Whether the node reads its log yet.
     pub(crate) fn reads_log(&self) -> bool {
         self.is_loading() && self.settings.disk.is_some()
+    }
+
+    /// How many followers have each write that was answered.
+    pub(crate) fn acknowledging_followers(&self) -> usize {
+        let owners = self.wish.placement.owners(Slot::default()).len();
+        if self.settings.acks == Acks::Majority { owners / 2 } else { 0 }
     }
 
     /// Takes in who is there, and returns who was.

@@ -11,6 +11,7 @@ use piccolo_schema::time::Moment;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
+use crate::slot_set::SlotSet;
 
 /// Parts in which the slots of a shard are looked at, for a millisecond at a time.
 const PARTS: usize = 16;
@@ -60,8 +61,15 @@ impl Census {
         if self.next > 0 { self.due } else { Moment::NEVER }
     }
 
-    /// Looks at the next part of the slots, if what was told of them may be wrong.
-    pub(crate) fn take(&mut self, slots: &Slots, around: &Around, any_moves: bool) {
+    /// Looks at the next part of the slots, if what was told of them may be wrong. `shelved` are
+    /// those that would go on from the shelf.
+    pub(crate) fn take(
+        &mut self,
+        slots: &Slots,
+        around: &Around,
+        shelved: &SlotSet,
+        any_moves: bool,
+    ) {
         let mut here: Vec<NodeId> = around.peers.ids().collect();
         here.retain(|node| around.presence(*node) != Presence::Away);
         here.push(around.context.me);
@@ -78,6 +86,11 @@ impl Census {
             let end = slots.seats.len().min(begin + slots.seats.len().div_ceil(PARTS));
             for place in begin..end {
                 self.count_copies(slots, &around.context, place, &here);
+                let slot = slots.slot_at(place);
+                if let Some(copy) = slots.shelved(slot).filter(|_| shelved.contains(slot)) {
+                    self.counts.stranded += 1;
+                    self.counts.stranded_keys += copy.table.len() as u64;
+                }
             }
             self.next = end;
             if end == slots.seats.len() {

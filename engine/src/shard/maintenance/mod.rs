@@ -11,6 +11,7 @@ pub(crate) mod move_queue;
 mod moves;
 mod reclaim;
 mod repeats;
+mod roll_call;
 mod slot_count;
 mod vacancy;
 
@@ -32,6 +33,7 @@ use losses::Losses;
 use moves::Moves;
 use reclaim::Reclaim;
 use repeats::Repeats;
+use roll_call::RollCalls;
 use slot_count::SlotCount;
 use vacancy::Vacancies;
 
@@ -42,6 +44,7 @@ pub(crate) struct Maintenance {
     pub(crate) moves: Moves,
     repeats: Repeats,
     vacancies: Vacancies,
+    roll_calls: RollCalls,
     losses: Losses,
     digests: Digests,
     census: Census,
@@ -57,6 +60,7 @@ impl Maintenance {
             moves: Moves::default(),
             repeats: Repeats::new(now),
             vacancies: Vacancies::default(),
+            roll_calls: RollCalls::default(),
             losses: Losses::default(),
             digests: Digests::new(now),
             census: Census::default(),
@@ -77,6 +81,9 @@ impl Maintenance {
         if (&before.majority, &before.gone, &before.over) != (majority, gone, over) {
             self.vacancies.note_losses(slots, context);
         }
+        if before.roll != context.members.roll {
+            self.roll_calls.begin_anew();
+        }
         self.moves.queue.sort_again(&mut slots.marks.wishes);
     }
 
@@ -87,21 +94,24 @@ impl Maintenance {
         slots.mark_all(around);
     }
 
-    /// Sees what a replica on another node says, before the one here does.
+    /// Sees what a replica on another node says, before the one here does. Returns whether that
+    /// must not hear it.
     #[inline]
-    pub(crate) fn overhear(
+    pub(crate) fn intercepts(
         &mut self,
-        slots: &Slots,
-        context: &Context,
+        slots: &mut Slots,
+        around: &mut Around,
         from: NodeId,
         message: &SlotMessage,
-    ) {
+    ) -> bool {
         if self.vacancies.asks() {
             self.vacancies.hear(slots, from, message);
         }
         if matches!(message.body, Body::Stand(_)) {
-            self.moves.queue.gifts.insert(message.slot, (from, context.now.moment));
+            self.moves.queue.gifts.insert(message.slot, (from, around.context.now.moment));
         }
+        self.roll_calls.minds(message)
+            && self.roll_calls.hear(slots, around, from, message, &mut self.losses)
     }
 
     /// Takes in what has happened to replicas.
@@ -113,7 +123,8 @@ impl Maintenance {
                 Event::Voted => self.elections.give_way(&around.context, slot),
                 Event::Unreadable => self.losses.unreadable(slot, now),
                 // Who goes on once a majority is lost for good has asked, and holds as much.
-                Event::Overtaken { .. } if self.vacancies.has_survivors(slot) => {}
+                Event::Overtaken { .. }
+                    if self.vacancies.has_survivors(slot) || self.roll_calls.has(slot) => {}
                 Event::Overtaken { keys } => self.losses.overtaken(slot, keys, now),
             }
         }
@@ -130,7 +141,8 @@ impl Maintenance {
                 self.elections.lost_sight(slots, around, place, *node);
             }
         }
-        self.census.take(slots, around, self.moves.under_way() > 0);
+        self.census.take(slots, around, &self.roll_calls.stranded, self.moves.under_way() > 0);
+        self.roll_calls.look(slots, around, &mut self.losses);
         self.digests.state(slots, around);
         (self.elections.goes_on, self.expiry.goes_on) = (true, true);
     }
@@ -143,7 +155,7 @@ impl Maintenance {
             self.elections.hold(slots, around);
         }
         if now >= self.census.deadline() {
-            self.census.take(slots, around, self.moves.under_way() > 0);
+            self.census.take(slots, around, &self.roll_calls.stranded, self.moves.under_way() > 0);
         }
         if self.expiry.goes_on {
             self.expiry.sweep(slots, around);

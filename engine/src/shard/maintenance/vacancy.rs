@@ -1,4 +1,5 @@
 //! Slots whose leaders are gone for good: who goes on with what is left, and who begins anew.
+//! Where copies may lie on disks, [roll calls](super::roll_call) decide that instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use piccolo_schema::time::Moment;
 use super::losses::Losses;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
-use crate::shard::context::members::Members;
+use crate::shard::context::members::{Calls, Members};
 use crate::shard::slots::Slots;
 use crate::slot_set::SlotSet;
 
@@ -75,7 +76,7 @@ impl Vacancies {
         for slot in left.filter(|_| around.context.members.majority).collect::<Vec<Slot>>() {
             if !has_lost_majority(slots, &around.context, slots.place(slot)) {
                 self.survivors.remove(&slot);
-            } else if self.holds_most(slots, around, slot) {
+            } else if !calls_roll(&around.context) && self.holds_most(slots, around, slot) {
                 revive(slots, around, slot, losses);
             }
         }
@@ -135,6 +136,7 @@ impl Vacancies {
         let now = around.context.now.moment;
         if !around.context.members.majority
             || !around.context.wish.settled
+            || calls_roll(&around.context)
             || somebody_is_away(around)
         {
             self.since.clear();
@@ -206,6 +208,10 @@ fn has_lost_majority(slots: &Slots, context: &Context, place: usize) -> bool {
 fn never_returns(context: &Context, node: NodeId) -> bool {
     let Members { gone, over, .. } = &*context.members;
     if has_copies(context) { over.contains(&node) } else { gone.contains(&node) }
+}
+
+fn calls_roll(context: &Context) -> bool {
+    context.members.roll.calls != Calls::Never
 }
 
 /// Whether slots are to have several copies.

@@ -6,7 +6,7 @@
 //! replies begin and end.
 
 use piccolo_ring::group::Group;
-use piccolo_schema::ids::{Term, Version};
+use piccolo_schema::ids::{Slot, Term, Version};
 use slab::Slab;
 use smallvec::SmallVec;
 
@@ -21,9 +21,26 @@ use crate::shard::mesh::work::Asker;
 pub(super) fn awaited(group: &Group, acks: Acks, disk: Option<&Durability>) -> Option<Version> {
     let last = group.last();
     let lacks_copies = !group.is_alone() && acks == Acks::Majority && group.committed() < last;
-    let lacks_disk = disk.is_some_and(|disk| disk.unsynced.contains(group.slot()));
+    let lacks_disk = disk.is_some_and(|disk| disk.journal.synced_until(group.slot()).is_some());
     (lacks_copies || lacks_disk).then_some(last)
 }
+
+/// The version up to which replies may go. Who leads no more and has any left has handed its lead
+/// over, and so all is committed.
+#[inline]
+pub(super) fn released(
+    slot: Slot,
+    group: Option<&Group>,
+    acks: Acks,
+    disk: Option<&Durability>,
+) -> Version {
+    let leader = group.filter(|group| group.is_leader() && acks == Acks::Majority);
+    let synced = disk.and_then(|disk| disk.journal.synced_until(slot));
+    leader.map_or(EVER, Group::committed).min(synced.unwrap_or(EVER))
+}
+
+/// Behind every change.
+const EVER: Version = Version { term: Term::MAX, seq: u64::MAX };
 
 /// The reply to a write is a word or a number.
 type ShortReply = SmallVec<[u8; 24]>;
@@ -115,8 +132,7 @@ impl Gates {
 
     /// The next reply whatever it waits for, since that will never be known.
     pub(crate) fn give_up(&mut self, queue: &mut Gated) -> Option<Asker> {
-        let ever = Version { term: Term::MAX, seq: u64::MAX };
-        self.open(queue, ever).map(|(asker, _)| asker)
+        self.open(queue, EVER).map(|(asker, _)| asker)
     }
 }
 

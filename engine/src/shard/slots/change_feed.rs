@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use piccolo_schema::ids::{Era, Slot, Version};
 
 use super::durability::Durability;
-use crate::disk::journal::SlotState;
+use crate::disk::stand::{SlotState, Stand};
 use crate::shard::mesh::work::Work;
 use crate::store::SlotTable;
 
@@ -80,13 +80,19 @@ impl ChangeFeed {
     pub(super) fn publish(&mut self, change: &SlotChange<'_>) {
         if let Some(disk) = &mut self.disk {
             let SlotChange { slot, version, delta } = *change;
-            let ticket = match delta {
+            match delta {
                 Delta::Records(records) => disk.journal.change(slot, version, records),
+                // What a replica gives up stays in the log, as on the shelf.
+                Delta::Whole(..) if version == Version::ZERO || disk.journal.has_lapsed(slot) => {}
                 Delta::Whole(era, table) => {
-                    disk.journal.replace(&SlotState { slot, era, last: version, table })
+                    disk.journal.replace(&SlotState {
+                        slot,
+                        stand: Stand { era, last: version },
+                        table,
+                    });
                 }
-            };
-            disk.noted(ticket, slot, version);
+            }
+            disk.look_at_backlog();
         }
         for listener in &mut self.listeners {
             listener.changed(change);

@@ -107,6 +107,9 @@ impl Slots {
         seat.table.change(&mut context.counters.tally, slot, |table| {
             apply(table, context.hasher, records, &mut self.graves)
         })?;
+        if let Some(disk) = &mut self.feed.disk {
+            disk.follow(slot, records);
+        }
         let delta = Delta::Records(records);
         self.feed.publish(&SlotChange { slot, version, delta });
         Ok(())

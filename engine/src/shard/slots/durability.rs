@@ -1,22 +1,26 @@
-//! What a log on disk means for slots: they begin with what it has, replies may wait for it, and
-//! writes are refused while it is in trouble.
+//! What a log on disk means for slots: replies and acknowledgements may wait for it, and writes
+//! are refused while it is in trouble.
 
 use std::collections::VecDeque;
 
-use piccolo_schema::ids::{Slot, Term, Version};
+use piccolo_ring::group::Lane;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
-use piccolo_schema::time::{Now, UnixMillis};
+use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::time::Now;
 
 use crate::command::Command;
 use crate::command::run::any_command;
 use crate::disk::SyncPolicy;
 use crate::disk::journal::Journal;
 use crate::disk::message::DiskTrouble;
+use crate::disk::replay::Replay;
 use crate::disk::shelf::Shelf;
 use crate::measures::counters::Shared;
 use crate::measures::disk::JournalGauges;
 use crate::shard::mesh::work::Work;
-use crate::slot_set::SlotSet;
+use crate::shard::peers::Peers;
+use crate::store::record::{self, Record};
 
 /// Commands that write nothing but that keys are gone.
 const DELETIONS: [&str; 9] = [
@@ -35,47 +39,80 @@ const DELETIONS: [&str; 9] = [
 #[derive(Debug)]
 pub(crate) struct Durability {
     pub(crate) journal: Journal,
-    /// What is read of the log, until slots begin with it.
-    pub(crate) shelf: Option<Shelf>,
+    /// What is read of the log, until the node enters its cluster.
+    pub(crate) replay: Option<Replay>,
+    pub(crate) shelf: Shelf,
     /// Whether commands need more care than that their changes are noted.
     is_strict: bool,
-    /// Under `always`: changes that are not on disk, each with its block's ticket; and their slots.
-    awaited: VecDeque<(u64, Slot, Version)>,
-    pub(super) unsynced: SlotSet,
+    /// What is said to other nodes once the block of its ticket is on disk.
+    deferred: VecDeque<(u64, NodeId, SlotMessage)>,
 }
 
 impl Durability {
-    pub(crate) fn new(journal: Journal, shelf: Shelf) -> Self {
+    pub(crate) fn new(journal: Journal, replay: Replay) -> Self {
         Self {
             journal,
-            shelf: Some(shelf),
+            replay: Some(replay),
+            shelf: Shelf::default(),
             is_strict: true,
-            awaited: VecDeque::new(),
-            unsynced: SlotSet::default(),
+            deferred: VecDeque::new(),
         }
     }
 
-    /// A change is in the block of this ticket.
+    /// The journal has taken a change, which may be the last that it has room for.
     #[inline]
-    pub(super) fn noted(&mut self, ticket: u64, slot: Slot, version: Version) {
-        self.is_strict |= self.journal.is_overfull();
-        if self.journal.policy == SyncPolicy::Always {
-            self.awaited.push_back((ticket, slot, version));
-            self.unsynced.insert(slot);
+    pub(super) fn look_at_backlog(&mut self) {
+        self.is_strict |= self.journal.is_overfull() || self.journal.has_lapses();
+    }
+
+    /// The leader of a slot has sent these records, or all of it. It does not wait for this disk:
+    /// what that cannot take is in memory only, until it can.
+    #[inline]
+    pub(super) fn follow(&mut self, slot: Slot, records: &[u8]) {
+        let makes_room = || {
+            let deletes =
+                matches!(record::read(records), Ok(Some((Record::Delete(_) | Record::Clear, _))));
+            deletes
+                && self.journal.trouble() == Some(DiskTrouble::Full)
+                && !self.journal.is_overfull()
+        };
+        if !self.journal.keeps_up() && !makes_room() {
+            self.journal.lapse(slot);
         }
     }
 
-    /// The next change that replies may have waited for, of the blocks up to this ticket.
-    pub(super) fn pop_synced(&mut self, ticket: u64) -> Option<(Slot, Version)> {
-        self.awaited
-            .pop_front_if(|(of, ..)| *of <= ticket)
-            .map(|(_, slot, version)| (slot, version))
+    /// Whether a message would acknowledge what has to be on disk first.
+    #[inline]
+    pub(super) fn defers(&self, message: &SlotMessage) -> bool {
+        self.is_unsynced(message.slot) && matches!(message.body, Body::Ack { member: true, .. })
+    }
+
+    /// Says something once its slot is on disk as it is now. Beside a disk that is behind it says
+    /// nothing, and is asked again.
+    pub(crate) fn say_once_synced(&mut self, peers: &mut Peers, to: NodeId, message: SlotMessage) {
+        if !self.journal.is_behind() && !self.journal.has_lapsed(message.slot) {
+            self.deferred.push_back((self.journal.urge(), to, message));
+            self.say_what_is_synced(peers);
+        }
+    }
+
+    pub(super) fn say_what_is_synced(&mut self, peers: &mut Peers) {
+        while let Some((_, to, message)) =
+            self.deferred.pop_front_if(|(ticket, ..)| self.journal.has_synced(*ticket))
+        {
+            peers.send(to, Lane::Ordinary, message);
+        }
+    }
+
+    #[inline]
+    fn is_unsynced(&self, slot: Slot) -> bool {
+        self.journal.synced_until(slot).is_some()
     }
 
     /// Whether a command may be answered without a look at the disk.
     #[inline]
     pub(super) fn is_plain(&self, slot: Slot, writes: bool) -> bool {
-        !self.is_strict || !writes && !self.unsynced.contains(slot)
+        !self.is_strict || !writes && !self.is_unsynced(slot)
     }
 
     /// Why work is not executed, if it is not. Nothing is read that would have to wait for a disk
@@ -88,7 +125,8 @@ impl Durability {
         body: &[u8],
     ) -> Option<DiskTrouble> {
         self.journal.trouble().filter(|trouble| {
-            *trouble != DiskTrouble::Full && self.unsynced.contains(slot)
+            (*trouble != DiskTrouble::Full || self.journal.has_lapsed(slot))
+                && self.is_unsynced(slot)
                 || any_command(kind, body, |command| self.refusal_of(command).is_some())
         })
     }
@@ -100,11 +138,11 @@ impl Durability {
         self.journal.trouble().filter(|trouble| command.is_write() && !deletes(*trouble))
     }
 
-    /// Whether work that is on its way already has to wait for the disk: a short command may make a
-    /// long change, so that the next turn would be too late.
+    /// Whether work that is on its way already has to wait for the disk: it may be another node's,
+    /// or make so long a change that the next turn would be too late.
     #[inline]
     pub(super) fn holds_back(&self, work: &Work<'_>) -> bool {
-        self.journal.is_overfull()
+        (self.journal.is_overfull() || self.journal.is_behind())
             && any_command(work.head.kind, work.body, Command::is_write)
             && self.refusal(work.head.slot, work.head.kind, work.body).is_none()
     }
@@ -118,30 +156,26 @@ impl Durability {
         if waits && gauges.holds_writes.get() == 0 {
             gauges.delays.set(gauges.delays.get() + 1);
         }
-        self.is_strict =
-            waits || self.journal.policy == SyncPolicy::Always || self.journal.trouble().is_some();
+        self.is_strict = waits
+            || self.journal.policy == SyncPolicy::Always
+            || self.journal.trouble().is_some()
+            || self.journal.has_lapses();
         gauges.holds_writes.set(waits.into());
         shared.iter().any(|shared| shared.journal.holds_writes.get() != 0)
     }
 
     pub(crate) fn publish(&self, gauges: &JournalGauges) {
-        let late = self.journal.is_behind().then_some(DiskTrouble::Late);
+        let late =
+            (self.journal.is_behind() || self.journal.has_lapses()).then_some(DiskTrouble::Late);
         gauges.state.set(self.journal.trouble().or(late).map_or(0, DiskTrouble::state));
         gauges.lag_micros.set(self.journal.lag().as_micros() as u64);
         gauges.saved_until.set(self.journal.saved_until().0);
     }
 }
 
-/// Where a slot numbers its changes from that has had versions up to `last`: above those, too, that
-/// clients have seen and the disk has not, whatever the clock says.
-pub(super) fn origin_behind(last: Version, wall: UnixMillis) -> Version {
-    let origin = Version::origin(wall);
-    Version { term: origin.term.max(Term(last.term.0 + 1)), ..origin }
-}
-
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::ids::{ClusterId, NodeId};
+    use piccolo_schema::ids::ClusterId;
 
     use super::*;
     use crate::command::{find, find_internal};

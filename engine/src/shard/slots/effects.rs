@@ -8,7 +8,9 @@ use piccolo_schema::link::Outcome;
 use piccolo_schema::slot_message::Body;
 
 use super::Slots;
+use super::acknowledgement::released;
 use super::marks::Event;
+use crate::disk::stand::Stand;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::mesh::answers::Answer;
@@ -28,17 +30,25 @@ impl Slots {
     ) {
         // Kept for its memory; whoever comes here from an effect has one of its own.
         let mut effects = std::mem::take(&mut self.scratch.effects);
-        let mut held = Version::ZERO;
+        let held = self.seats[place].stand();
         if let Some(group) = &mut self.seats[place].group {
             let before = standing(group);
-            held = group.last();
             act(group, &around.context.members.bonds.at(around.context.now.moment), &mut effects);
             if before != standing(group) {
                 self.marks.changed.insert(self.share.slot_at(place));
             }
         }
+        let logged = held.filter(|_| self.feed.disk.is_some());
+        let mut risen =
+            logged.and_then(|held| self.follow_replica(&mut around.context, place, held));
         let mut unreadable = None;
         for effect in effects.drain(..) {
+            if let Some(stand) =
+                risen.take_if(|_| matches!(effect, Effect::Send { .. } | Effect::Committed))
+            {
+                // What brings it there is applied by now, and nobody has heard of it.
+                self.log_stand(place, stand);
+            }
             let piece = matches!(effect, Effect::AddAside(_));
             if self.carry_out(around, place, effect).is_err() {
                 // What comes behind would acknowledge it.
@@ -49,7 +59,13 @@ impl Slots {
         self.scratch.effects = effects;
         self.look_at(around, place);
         if let Some(piece) = unreadable {
-            self.get_again(around, place, piece, held);
+            self.get_again(around, place, piece, held.unwrap_or_default().last);
+        }
+    }
+
+    fn log_stand(&mut self, place: usize, stand: Stand) {
+        if let Some(disk) = &mut self.feed.disk {
+            disk.journal.advance(self.share.slot_at(place), stand);
         }
     }
 
@@ -87,7 +103,12 @@ impl Slots {
                 if matches!(message.body, Body::Vote { .. }) {
                     self.marks.events.push((slot, Event::Voted));
                 }
-                around.peers.send(to, lane, message);
+                match &mut self.feed.disk {
+                    Some(disk) if disk.defers(&message) => {
+                        disk.say_once_synced(&mut around.peers, to, message);
+                    }
+                    _ => around.peers.send(to, lane, message),
+                }
             }
             Effect::Apply(version, records) => {
                 self.apply(&mut around.context, place, version, &records)?;
@@ -104,6 +125,10 @@ impl Slots {
             Effect::InstallAside => {
                 let aside = std::mem::take(&mut self.seats[place].moving().aside);
                 let version = self.group(slot).map_or(Version::ZERO, Group::last);
+                if let Some(disk) = &mut self.feed.disk {
+                    self.graves.extend(disk.shelf.take(slot).map(|copy| copy.table));
+                    disk.follow(slot, &[]);
+                }
                 self.replace_table(&mut around.context, place, version, aside);
                 self.seats[place].calm();
             }
@@ -140,6 +165,9 @@ impl Slots {
     fn drop_replica(&mut self, context: &mut Context, place: usize) {
         let slot = self.slot_at(place);
         self.bury_aside(place);
+        if let Some(stand) = self.seats[place].stand() {
+            self.shelve(context, place, stand);
+        }
         self.replace_table(context, place, Version::ZERO, SlotTable::new());
         if let Some(group) = self.seats[place].group.take() {
             self.dropped.insert(slot, (group.era(), group.term()));
@@ -148,11 +176,15 @@ impl Slots {
         self.marks.changed.insert(slot);
     }
 
-    /// Lets the replies go that have waited for what is committed.
-    fn acknowledge(&mut self, around: &mut Around, place: usize) {
-        let group = self.seats[place].group.as_ref();
-        let Some(committed) = group.map(|group| group.committed()) else { return };
-        self.gates.acknowledge(around, &mut self.seats[place].gated, committed);
+    /// Lets the replies go that have waited for what is committed, and on disk if it has to be.
+    pub(super) fn acknowledge(&mut self, around: &mut Around, place: usize) {
+        let (slot, seat) = (self.share.slot_at(place), &mut self.seats[place]);
+        let (acks, disk) = (around.context.settings.acks, self.feed.disk.as_deref());
+        self.gates.acknowledge(
+            around,
+            &mut seat.gated,
+            released(slot, seat.group.as_deref(), acks, disk),
+        );
     }
 
     /// A snapshot that will never be whole is given back.

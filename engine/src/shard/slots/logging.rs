@@ -1,80 +1,75 @@
-//! Slots begin with what the log has, give it their images, and let go what has waited for it.
+//! Slots give the log their images, and let go what has waited for it.
 
-use piccolo_ring::group::Group;
-use piccolo_schema::ids::{Era, Slot, Version};
-use piccolo_schema::time::Now;
+use piccolo_schema::ids::Slot;
 
 use super::Slots;
-use super::durability::origin_behind;
-use crate::disk::journal::SlotState;
+use super::seat::Seat;
+use super::share::Share;
 use crate::disk::message::DiskNews;
-use crate::disk::shelf::Shelved;
-use crate::plural::counted;
+use crate::disk::shelf::Shelf;
+use crate::disk::stand::{Holdings, SlotState};
 use crate::shard::around::Around;
-use crate::store::SlotTable;
+use crate::shard::context::Context;
+
+/// The copies of a shard, with a replica and without.
+struct Copies<'a> {
+    share: Share,
+    seats: &'a [Seat],
+    shelf: &'a Shelf,
+}
+
+impl Holdings for Copies<'_> {
+    fn slot_at(&self, place: usize) -> Option<Slot> {
+        (place < self.seats.len()).then(|| self.share.slot_at(place))
+    }
+
+    fn state(&self, slot: Slot) -> Option<SlotState<'_>> {
+        let seat = &self.seats[self.share.place(slot)];
+        let shelved = || self.shelf.get(slot).map(|copy| (copy.stand, &copy.table));
+        let (stand, table) = seat.stand().map(|stand| (stand, &*seat.table)).or_else(shelved)?;
+        Some(SlotState { slot, stand, table })
+    }
+}
 
 impl Slots {
-    /// Begins every slot as its only voter: with what was read of it, if there is a log.
-    pub(crate) fn begin_all(&mut self, around: &mut Around) {
-        let Some(mut shelf) = self.feed.disk.as_mut().and_then(|disk| disk.shelf.take()) else {
-            return self.share.slots().for_each(|slot| self.begin(around, slot, None));
-        };
-        let mut lost = 0;
-        for slot in self.share.slots() {
-            let shelved = shelf.take(slot);
-            lost += usize::from(shelved.table.is_none() && shelved.last > Version::ZERO);
-            self.begin_with(around, slot, shelved);
-        }
-        if lost > 0 {
-            let slots = counted(lost, "slot", "slots");
-            around.context.warn(format!("DATA LOST: the log has no whole image of {slots}"));
-        }
-    }
-
-    fn begin_with(&mut self, around: &mut Around, slot: Slot, shelved: Shelved) {
-        let (place, origin) =
-            (self.place(slot), origin_behind(shelved.last, around.context.now.wall));
-        self.begin_at(around, slot, origin, None);
-        if let Some(disk) = &mut self.feed.disk {
-            disk.journal.rewritten.set(slot, shelved.is_rewritten);
-        }
-        let context = &mut around.context;
-        if let Some(table) = shelved.table {
-            // No change: it is what the slot held all along.
-            self.seats[place].table.replace(&mut context.counters.tally, slot, table);
-        } else {
-            let last = self.group(slot).map_or(origin, Group::last);
-            self.replace_table(context, place, last, SlotTable::new());
-        }
-    }
-
-    /// Takes in how far the disk is, and lets the replies go that have waited for that.
+    /// Takes in how far the disk is, and lets go what has waited for that.
     pub(crate) fn hear_disk(&mut self, around: &mut Around, news: DiskNews) {
         let Some(disk) = &mut self.feed.disk else { return };
         let ticket = disk.journal.hear(news);
-        while let Some((slot, version)) = disk.pop_synced(ticket) {
-            let seat = &mut self.seats[self.share.place(slot)];
-            if seat.group.as_ref().is_none_or(|group| group.last() <= version) {
-                disk.unsynced.remove(slot);
-            }
-            self.gates.acknowledge(around, &mut seat.gated, version);
+        disk.say_what_is_synced(&mut around.peers);
+        while let Some(slot) =
+            self.feed.disk.as_mut().and_then(|disk| disk.journal.awaited.pop(ticket))
+        {
+            self.acknowledge(around, self.place(slot));
+        }
+    }
+
+    /// Writes the slot at `place` anew if the log has fallen behind in it, and the disk is well:
+    /// what is executed there next must be logged.
+    #[inline]
+    pub(super) fn catch_up(&mut self, place: usize) {
+        let (slot, seat) = (self.share.slot_at(place), &self.seats[place]);
+        if let Some(disk) = &mut self.feed.disk
+            && disk.journal.has_lapsed(slot)
+            && disk.journal.keeps_up()
+            && let Some(stand) = seat.stand()
+        {
+            disk.journal.replace(&SlotState { slot, stand, table: &seat.table });
         }
     }
 
     /// Has the journal write what is due at the end of a turn.
     #[inline]
-    pub(crate) fn write_journal(&mut self, now: Now) {
-        // Before slots have begun a rewrite would find none, and take that for all.
-        let Some(disk) = self.feed.disk.as_mut().filter(|disk| disk.shelf.is_none()) else {
+    pub(crate) fn write_journal(&mut self, context: &Context) {
+        // While the log is read a rewrite would find no slot, and take that for all.
+        let Some(disk) = self.feed.disk.as_deref_mut().filter(|disk| disk.replay.is_none()) else {
             return;
         };
-        disk.journal.end_turn(now, |place| {
-            let seat = self.seats.get(place)?;
-            let (era, last) = seat
-                .group
-                .as_ref()
-                .map_or((Era(0), Version::ZERO), |group| (group.era(), group.last()));
-            Some(SlotState { slot: self.share.slot_at(place), era, last, table: &seat.table })
-        });
+        let copies = Copies { share: self.share, seats: &self.seats, shelf: &disk.shelf };
+        disk.journal.end_turn(context.now, &copies);
+        context
+            .published()
+            .journal
+            .tell_held(context.counters.tally.bytes() + disk.shelf.bytes(), disk.shelf.len());
     }
 }

@@ -22,6 +22,7 @@ mod scratch;
 pub(crate) mod seat;
 mod serve;
 pub(crate) mod share;
+pub(crate) mod shelving;
 mod shortage;
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The replicas of a shard: what they are told, and whether each is where it should be.
 
 use piccolo_ring::group::{Effect, Group, Lane, Step};
-use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::Moment;
 
@@ -32,7 +32,8 @@ impl Slots {
             }
         }
         let opens = matches!(message.body, Body::Open { .. });
-        let rests = opens && self.rests(slot, around.context.now.moment);
+        let rests =
+            opens && (self.rests(slot, around.context.now.moment) || self.shelf_outranks(&message));
         self.with_group(around, place, |group, support, out| {
             // Whose snapshot it is counts all the same: it may be a new leader.
             group.receive(from, message, ring, support, out);
@@ -48,30 +49,11 @@ impl Slots {
         self.resting.contains_key(&slot)
     }
 
-    /// Begins a slot with nothing, as its only voter.
-    pub(crate) fn begin(&mut self, around: &mut Around, slot: Slot, before: Option<(Era, Term)>) {
-        self.begin_at(around, slot, Version::origin(around.context.now.wall), before);
-    }
-
-    /// Begins a slot whose changes are numbered from `origin` on.
-    pub(super) fn begin_at(
-        &mut self,
-        around: &mut Around,
-        slot: Slot,
-        origin: Version,
-        before: Option<(Era, Term)>,
-    ) {
-        let place = self.place(slot);
-        self.seats[place].group =
-            Some(Box::new(Group::create(around.context.me, slot, origin, before)));
-        self.marks.changed.insert(slot);
-        self.run_effect(around, place, Effect::Leads);
-        self.run_effect(around, place, Effect::Serves);
-        self.look_at(around, place);
-    }
-
     /// Gives up the replica at `place`, with all that it holds.
     pub(crate) fn discard(&mut self, around: &mut Around, place: usize) {
+        if self.seats[place].group.as_ref().is_some_and(|group| group.is_leader()) {
+            self.run_effect(around, place, Effect::Deposed);
+        }
         self.run_effect(around, place, Effect::Drop);
         self.look_at(around, place);
     }

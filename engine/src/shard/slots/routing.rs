@@ -1,6 +1,6 @@
 //! Where work for a slot goes, and what follows when another leader is heard of.
 
-use piccolo_ring::group::{Effect, Lane};
+use piccolo_ring::group::Lane;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::slot_message::Route;
@@ -69,7 +69,6 @@ impl Slots {
             if group.is_leader() {
                 let keys = self.seats[place].table.len();
                 self.marks.events.push((slot, Event::Overtaken { keys }));
-                self.run_effect(around, place, Effect::Deposed);
             }
             self.discard(around, place);
         }

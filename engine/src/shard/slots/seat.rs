@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 
 use piccolo_ring::group::Group;
+use piccolo_schema::ids::Version;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 use super::acknowledgement::Gated;
+use crate::disk::stand::Stand;
 use crate::shard::context::members::Members;
 use crate::shard::mesh::work::{Asker, DEADLINE, Head, Source, Work};
 use crate::store::tally::CountedTable;
@@ -73,6 +75,13 @@ impl Held {
 }
 
 impl Seat {
+    /// Where its replica stands, if it has one that holds anything.
+    #[inline]
+    pub(crate) fn stand(&self) -> Option<Stand> {
+        let group = self.group.as_ref().filter(|group| group.last() > Version::ZERO)?;
+        Some(Stand { era: group.era(), last: group.last() })
+    }
+
     /// Whether this is the place to bring work to: it is executed here, or waits here.
     #[inline]
     pub(crate) fn takes(&self) -> bool {

@@ -51,7 +51,7 @@ impl Slots {
     /// Whether the slot at `place` is led here, and nobody else can lead it now: then reads see
     /// everything that was ever acknowledged.
     #[inline]
-    fn may_serve(&mut self, context: &Context, place: usize) -> bool {
+    pub(crate) fn may_serve(&mut self, context: &Context, place: usize) -> bool {
         self.seats[place].may_serve(context.now.moment, &context.members)
     }
 
@@ -127,6 +127,7 @@ impl Slots {
         body: &[u8],
         reply: &mut Reply<'_>,
     ) -> Option<Version> {
+        self.catch_up(place);
         if let Some(disk) = &self.feed.disk
             && let Some(trouble) = disk.refusal(self.slot_at(place), kind, body)
         {
@@ -191,7 +192,8 @@ impl Slots {
 
     /// Executes the first work that waits in a slot, or bounces it. Returns whether it could.
     fn take_up(&mut self, around: &mut Around, place: usize, serves: bool) -> bool {
-        if self.seats[place].first_held().is_some_and(|work| self.feed.holds_back(&work)) {
+        if serves && self.seats[place].first_held().is_some_and(|work| self.feed.holds_back(&work))
+        {
             self.busy.insert(self.slot_at(place));
             return false;
         }

@@ -119,7 +119,7 @@ impl Slots {
         slot: Option<Slot>,
         args: &Args<'_>,
     ) -> Option<&'static str> {
-        if let Some(text) = self.disk_refusal(command) {
+        if let Some(text) = self.disk_refusal(context, command) {
             return Some(text);
         }
         let memory = &context.memory;
@@ -156,12 +156,20 @@ impl Slots {
         context: &Context,
         queue: &[Queued],
     ) -> Option<&'static str> {
-        let of_disk = queue.iter().find_map(|queued| self.disk_refusal(queued.command));
+        let of_disk = queue.iter().find_map(|queued| self.disk_refusal(context, queued.command));
         of_disk.or(self.lacks_room_for_any(context, queue).then_some(OUT_OF_MEMORY))
     }
 
-    fn disk_refusal(&self, command: &Command) -> Option<&'static str> {
-        Some(self.feed.disk.as_ref()?.refusal_of(command)?.text())
+    /// A node that has handed its leads over passes all commands on, however its own disk is.
+    fn disk_refusal(&self, context: &Context, command: &Command) -> Option<&'static str> {
+        Some(
+            self.feed
+                .disk
+                .as_ref()
+                .filter(|_| context.counters.slots_led > 0)?
+                .refusal_of(command)?
+                .text(),
+        )
     }
 
     fn lacks_room_for_any(&self, context: &Context, queue: &[Queued]) -> bool {

@@ -1,4 +1,5 @@
-//! A disk that loses what a real one may: whatever was not synced, in any part.
+//! A disk that loses what a real one may: whatever was not synced, in any part. For the
+//! tests of the log, and for the simulator of whole clusters.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,8 +22,9 @@ impl Dice {
     }
 }
 
+/// A simulated disk. Its clones are the same one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disk(pub(super) Rc<RefCell<State>>);
+pub struct Disk(pub(super) Rc<RefCell<State>>);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
@@ -129,8 +131,30 @@ impl State {
 }
 
 impl Disk {
+    /// An empty one, whose mishaps this seed decides.
+    pub fn new(seed: u64) -> Self {
+        Self(Rc::new(RefCell::new(State { dice: Dice(seed), ..State::default() })))
+    }
+
+    /// The process ends, and what it has written stays with the system.
+    pub fn kill(&self) {
+        self.0.borrow_mut().kill();
+    }
+
+    /// The power goes, and with it any part of what was not synced.
+    pub fn cut_power(&self) {
+        self.0.borrow_mut().cut_power();
+    }
+
+    /// Leaves so many bytes free; `None`: more than anybody writes.
+    pub fn leave_free(&self, bytes: Option<usize>) {
+        let mut state = self.0.borrow_mut();
+        state.capacity = bytes.map(|bytes| state.used() + bytes);
+    }
+
     /// Another one with the same content.
-    pub(super) fn fork(&self) -> Self {
+    #[must_use]
+    pub fn fork(&self) -> Self {
         Self(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 }

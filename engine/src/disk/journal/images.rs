@@ -1,0 +1,156 @@
+//! Slots as a whole on their way into the log: one that is replaced, those that the log has fallen
+//! behind in, and all of them for a rewrite.
+
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+use super::{BLOCK_BYTES_AIM, GATHER, Journal};
+use crate::disk::item::LogItem;
+use crate::disk::stand::{Holdings, SlotState};
+use crate::store::record::Record;
+
+/// Bytes of entries in one piece of an image.
+const PIECE_BYTES_AIM: usize = 64 << 10;
+/// Bytes of images for each byte of changes, so that a rewrite ends however much is written.
+const IMAGE_SHARE: usize = 2;
+/// Bytes of images in each [`GATHER`] though nothing changes: some 30 MB a second.
+const IDLE_IMAGE_BYTES: usize = 128 << 10;
+
+/// How far the images of all slots are.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rewrite {
+    /// Among the slots of the shard.
+    place: usize,
+    /// The slot there, if its image has begun, and where that goes on.
+    begun: Option<(Slot, u64)>,
+    owed_bytes: usize,
+    /// When more is owed though nothing changes.
+    due: Moment,
+}
+
+impl Rewrite {
+    /// The log has grown by so many bytes that are not the rewrite's.
+    #[inline]
+    pub(super) fn keep_up_with(&mut self, bytes: usize) {
+        self.owed_bytes += IMAGE_SHARE * bytes;
+    }
+
+    pub(super) fn deadline(&self, now: Moment) -> Moment {
+        if self.owed_bytes >= PIECE_BYTES_AIM { now } else { self.due }
+    }
+}
+
+impl Journal {
+    /// Notes that a slot holds this, whatever it held. Returns the bytes written.
+    #[cold]
+    pub(crate) fn replace(&mut self, state: &SlotState<'_>) -> usize {
+        self.start_over(state.slot);
+        LogItem::ImageBegins { replaces: true }.write(state.slot, &mut self.open.bytes);
+        let (mut cursor, mut written) = (Some(0), 0);
+        while let Some(from) = cursor {
+            let (next, bytes) = self.write_piece(state, from);
+            (cursor, written) = (next, written + bytes);
+        }
+        if self.rewrite.is_some() {
+            self.rewritten.insert(state.slot);
+        }
+        self.note(state.slot, state.stand.last, written);
+        written
+    }
+
+    /// Notes that nothing of a slot is held any more.
+    pub(crate) fn forget(&mut self, slot: Slot) {
+        self.start_over(slot);
+        LogItem::Forgotten.write(slot, &mut self.open.bytes);
+    }
+
+    /// What the log has of a slot so far is about to be void.
+    fn start_over(&mut self, slot: Slot) {
+        self.lapsed.remove(slot);
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.begun.take_if(|(begun, _)| *begun == slot);
+        }
+    }
+
+    /// Writes the next piece of an image, and behind the last one its end. Returns where it goes
+    /// on, and the bytes written.
+    fn write_piece(&mut self, state: &SlotState<'_>, from: u64) -> (Option<u64>, usize) {
+        self.make_room();
+        let SlotState { slot, stand, table } = *state;
+        let (before, records) = (self.open.bytes.len(), &mut self.piece);
+        let next = table.walk(&self.hasher, from, |_, entry| {
+            Record::Put(entry).write(records);
+            records.len() < PIECE_BYTES_AIM
+        });
+        if !records.is_empty() {
+            LogItem::Piece { cursor: next.unwrap_or(u64::MAX), records }
+                .write(slot, &mut self.open.bytes);
+        }
+        if next.is_none() {
+            LogItem::ImageEnds(stand).write(slot, &mut self.open.bytes);
+        }
+        records.clear();
+        records.shrink_to(2 * PIECE_BYTES_AIM);
+        let bytes = self.open.bytes.len() - before;
+        self.open.image_bytes += bytes;
+        (next, bytes)
+    }
+
+    /// Whether the log has fallen behind in a slot, and the disk has time to mend that.
+    #[inline]
+    pub(super) fn may_catch_up(&self) -> bool {
+        !self.lapsed.is_empty() && self.has_leisure() && self.trouble().is_none()
+    }
+
+    fn has_leisure(&self) -> bool {
+        self.unsynced_bytes < self.unsynced_bytes_max / 2
+    }
+
+    /// Writes the next slots anew that the log has fallen behind in.
+    pub(super) fn catch_up(&mut self, holdings: &impl Holdings) {
+        let mut written = 0;
+        while written < BLOCK_BYTES_AIM
+            && let Some(slot) = self.lapsed.pop()
+        {
+            written += holdings.state(slot).map_or(0, |state| self.replace(&state));
+        }
+    }
+
+    /// Goes on with the rewrite, as far as is owed.
+    pub(super) fn write_images(&mut self, holdings: &impl Holdings) {
+        let Some(mut rewrite) = self.rewrite.take() else { return };
+        if rewrite.due <= self.now.moment {
+            rewrite.due = self.now.moment + GATHER;
+            if self.has_leisure() {
+                rewrite.owed_bytes = rewrite.owed_bytes.max(IDLE_IMAGE_BYTES);
+            }
+        }
+        let mut written = 0;
+        while rewrite.owed_bytes >= PIECE_BYTES_AIM && written < BLOCK_BYTES_AIM {
+            let Some(slot) = holdings.slot_at(rewrite.place) else {
+                self.open.ends_rewrite = true;
+                self.rewritten.clear();
+                return self.seal();
+            };
+            let state = holdings.state(slot).filter(|_| !self.rewritten.contains(slot));
+            let from = rewrite.begun.map(|(_, cursor)| cursor);
+            let (next, bytes) = state.map_or((None, 0), |state| self.repeat(&state, from));
+            rewrite.begun = next.map(|cursor| (slot, cursor));
+            rewrite.place += usize::from(next.is_none());
+            rewrite.owed_bytes = rewrite.owed_bytes.saturating_sub(bytes);
+            written += bytes;
+        }
+        self.rewrite = Some(rewrite);
+    }
+
+    /// As [`Self::write_piece`], for an image that repeats what the log has, if it has all.
+    fn repeat(&mut self, state: &SlotState<'_>, from: Option<u64>) -> (Option<u64>, usize) {
+        if self.lapsed.contains(state.slot) {
+            return (None, self.replace(state));
+        }
+        if from.is_none() {
+            LogItem::ImageBegins { replaces: false }.write(state.slot, &mut self.open.bytes);
+        }
+        self.write_piece(state, from.unwrap_or(0))
+    }
+}

@@ -1,0 +1,33 @@
+//! The other members, as the file `node` lists them.
+
+use piccolo_gossip::{Listed, check_name};
+use piccolo_schema::ids::NodeId;
+
+use super::bytes::{Fields, write_counted};
+
+pub(super) fn write(members: &[Listed], to: &mut Vec<u8>) {
+    for Listed { name, id, generation, peer, features, is_gone } in members {
+        to.extend(id.0.to_le_bytes());
+        to.extend(generation.to_le_bytes());
+        to.extend(features.to_le_bytes());
+        to.push((*is_gone).into());
+        write_counted(name.as_bytes(), to);
+        write_counted(peer.to_string().as_bytes(), to);
+    }
+}
+
+/// Those that all of `fields` hold; `None` if that is something else.
+pub(super) fn read(mut fields: Fields<'_>) -> Option<Vec<Listed>> {
+    let mut members = Vec::new();
+    while !fields.0.is_empty() {
+        members.push(Listed {
+            id: NodeId(fields.u128()?),
+            generation: fields.u64()?,
+            features: fields.u64()?,
+            is_gone: fields.u8()? != 0,
+            name: fields.text().filter(|name| check_name(name).is_ok())?.to_owned(),
+            peer: fields.text()?.parse().ok()?,
+        });
+    }
+    Some(members)
+}

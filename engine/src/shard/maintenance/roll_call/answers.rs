@@ -1,0 +1,43 @@
+//! What a shard answers to those who call the roll.
+
+use piccolo_ring::group::{Group, Lane};
+use piccolo_schema::ids::{NodeId, Slot};
+
+use super::verdict::{Holding, Place};
+use super::words::Word;
+use crate::shard::around::Around;
+use crate::shard::slots::Slots;
+
+/// What this shard holds of one of its slots.
+pub(super) fn holding(slots: &Slots, slot: Slot) -> Holding {
+    let leads = slots.group(slot).is_some_and(Group::is_leader);
+    match (slots.seats[slots.place(slot)].stand(), slots.shelved(slot)) {
+        (Some(stand), _) => {
+            Holding { stand, place: if leads { Place::Leader } else { Place::Follower } }
+        }
+        (None, Some(copy)) => Holding { stand: copy.stand, place: Place::Shelf },
+        (None, None) => Holding::default(),
+    }
+}
+
+/// Says that the asker's copy is needed no more, if that is so, once the slot is on disk here. Who
+/// may serve has all that was ever committed.
+pub(super) fn confirm_saved(
+    slots: &mut Slots,
+    around: &mut Around,
+    asker: NodeId,
+    slot: Slot,
+    number: u32,
+) {
+    let wished = around.context.wish.placement.owners(slot).len();
+    let has_copies = slots
+        .group(slot)
+        .is_some_and(|group| group.config().has(asker) || group.config().voters.len() >= wished);
+    if has_copies && slots.may_serve(&around.context, slots.place(slot)) {
+        let message = Word::Saved.message(slot, number);
+        match &mut slots.feed.disk {
+            Some(disk) => disk.say_once_synced(&mut around.peers, asker, message),
+            None => around.peers.send(asker, Lane::Ordinary, message),
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Slots without a leader, where copies may lie on disks: every member is asked what it holds, and
+//! the best copy goes on. `docs/replication.md` says why that is safe.
+
+mod answers;
+mod spares;
+mod verdict;
+mod words;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_ring::group::{Group, Lane};
+use piccolo_schema::ids::{NodeId, Slot, Term, Version};
+use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::time::Moment;
+
+use super::losses::Losses;
+use crate::shard::around::Around;
+use crate::shard::context::members::Calls;
+use crate::shard::slots::Slots;
+use crate::shard::slots::shelving::era_by_clock;
+use crate::slot_set::SlotSet;
+use answers::holding;
+use spares::Spares;
+use verdict::{Holding, Place, Verdict, lot, verdict};
+use words::{CALL, Word, number_at};
+
+/// Parts in which the slots of a shard are looked at, one every 50 ms.
+const PARTS: usize = 16;
+
+/// Time before the roll is called for a slot that has had a leader: an election may come first.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// That time while the leader is heard, and so most likely leads.
+const PATIENCE_LONG: Duration = Duration::from_secs(4);
+
+/// The roll calls of a shard.
+#[derive(Debug, Default)]
+pub(super) struct RollCalls {
+    /// The place of the slot that is looked at next.
+    next: usize,
+    /// The other members that can be reached.
+    present: Vec<NodeId>,
+    calls: BTreeMap<Slot, Call>,
+    /// Whoever is followed in these has asked about them, and so may have stepped down.
+    doubted: SlotSet,
+    /// These would go on from the shelf here, if those who are absent were given up.
+    pub(super) stranded: SlotSet,
+    spares: Spares,
+}
+
+/// The call for one slot.
+#[derive(Debug)]
+struct Call {
+    /// When it begins, or began.
+    at: Moment,
+    has_begun: bool,
+    /// Answers count for as long as this is the same.
+    footing: Footing,
+    answers: Vec<(NodeId, Holding)>,
+}
+
+/// Where a slot is held here, and the last change of that copy's voters, or of a shelved one.
+type Footing = (Place, Version);
+
+impl RollCalls {
+    /// Whether the roll is being called for a slot.
+    pub(super) fn has(&self, slot: Slot) -> bool {
+        self.calls.contains_key(&slot)
+    }
+
+    /// The members are others: no answer counts any more.
+    pub(super) fn begin_anew(&mut self) {
+        self.calls.clear();
+    }
+
+    /// Looks at the next part of the slots.
+    pub(super) fn look(&mut self, slots: &mut Slots, around: &mut Around, losses: &mut Losses) {
+        let roll = &around.context.members.roll;
+        if roll.calls == Calls::Never {
+            return;
+        }
+        self.present =
+            roll.others.iter().copied().filter(|node| around.peers.reaches(*node)).collect();
+        let end = slots.seats.len().min(self.next + slots.seats.len().div_ceil(PARTS));
+        for place in self.next..end {
+            let slot = slots.slot_at(place);
+            self.spares.look(slots, around, slot);
+            if self.is_wanted(slots, around, slot) {
+                self.ask(slots, around, slot);
+                self.conclude(slots, around, slot, losses);
+            } else {
+                self.calls.remove(&slot);
+                self.mark_stranded(slots, slot, false);
+            }
+        }
+        self.next = if end < slots.seats.len() { end } else { 0 };
+    }
+
+    /// Whether a slot may be without a leader, and it may fall to this node to go on with it.
+    fn is_wanted(&self, slots: &mut Slots, around: &Around, slot: Slot) -> bool {
+        let (roll, me) = (&around.context.members.roll, around.context.me);
+        let leader = slots.routes.get(slot).leader;
+        if roll.calls == Calls::UntilRouted && leader.is_some() {
+            return false;
+        }
+        let is_complete = self.present.len() == roll.others.len();
+        let is_led = self.present.contains(&leader);
+        match holding(slots, slot).place {
+            Place::Shelf => is_complete || !is_led,
+            _ if !is_complete => false,
+            Place::Nowhere => {
+                !is_led && roll.others.iter().all(|node| lot(slot, *node) < lot(slot, me))
+            }
+            Place::Follower => {
+                !is_led
+                    || slots.group(slot).map(Group::leader) != Some(leader)
+                    || self.doubted.contains(slot)
+            }
+            Place::Leader => !slots.may_serve(&around.context, slots.place(slot)),
+        }
+    }
+
+    /// Plans a call for a slot, or asks those who have not answered.
+    fn ask(&mut self, slots: &Slots, around: &mut Around, slot: Slot) {
+        let (now, footing) = (around.context.now.moment, footing(slots, slot));
+        let patience = match slots.routes.get(slot).leader {
+            leader if self.present.contains(&leader) => PATIENCE_LONG,
+            NodeId::NONE => Duration::ZERO,
+            _ => PATIENCE,
+        };
+        let planned =
+            || Call { at: now + patience, has_begun: false, footing, answers: Vec::new() };
+        let call = self.calls.entry(slot).or_insert_with(planned);
+        if !call.counts(now, footing) {
+            *call = planned();
+        }
+        if call.at > now {
+            return;
+        }
+        if !call.has_begun {
+            (call.at, call.has_begun) = (now, true);
+        }
+        let question = Word::WhatIsHeld(around.context.members.roll.digest);
+        for node in self.present.iter().filter(|node| !call.has_answer_of(**node)) {
+            around.peers.send(*node, Lane::Ordinary, question.message(slot, number_at(call.at)));
+        }
+    }
+
+    /// Whether a message may be for a roll call.
+    #[inline]
+    pub(super) fn minds(&self, message: &SlotMessage) -> bool {
+        message.term == Term(0) || !self.calls.is_empty()
+    }
+
+    /// Takes in what another node says. Returns whether the replica here must not hear it.
+    pub(super) fn hear(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        from: NodeId,
+        message: &SlotMessage,
+        losses: &mut Losses,
+    ) -> bool {
+        let (slot, roll) = (message.slot, &around.context.members.roll);
+        let Some((word, number)) = Word::of(message) else { return false };
+        match word {
+            Word::WhatIsHeld(_) if number == 0 && slots.shelved(slot).is_none() => return false,
+            // One of the two does not know all members, and must not go on yet.
+            Word::WhatIsHeld(digest) if number != 0 && digest != roll.digest => {}
+            Word::WhatIsHeld(_) => {
+                if slots.group(slot).is_some_and(|group| group.leader() == from) {
+                    self.doubted.insert(slot);
+                }
+                let answer = Word::Held(holding(slots, slot)).message(slot, number);
+                around.peers.send(from, Lane::Ordinary, answer);
+            }
+            Word::Held(held) => {
+                if let Some(call) = self.calls.get_mut(&slot)
+                    && (number == number_at(call.at) || roll.unaware.contains(&from))
+                    && call.has_begun
+                    && !call.has_answer_of(from)
+                {
+                    call.answers.push((from, held));
+                    self.conclude(slots, around, slot, losses);
+                }
+            }
+            Word::IsItSaved => answers::confirm_saved(slots, around, from, slot, number),
+            Word::Saved => self.spares.saved(slots, slot, number),
+        }
+        message.term == Term(0)
+    }
+
+    /// Does what follows from a call, if all have answered who are present.
+    fn conclude(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        slot: Slot,
+        losses: &mut Losses,
+    ) {
+        let (now, me) = (around.context.now.moment, around.context.me);
+        let Some(call) = self.calls.get_mut(&slot).filter(|call| call.has_begun) else { return };
+        if !call.counts(now, footing(slots, slot)) || !call.has_answers_of(&self.present) {
+            return;
+        }
+        let is_complete = call.has_answers_of(&around.context.members.roll.others);
+        let (own, mut all) = (holding(slots, slot), std::mem::take(&mut call.answers));
+        all.push((me, own));
+        let is_led = all.iter().any(|(_, held)| held.place == Place::Leader);
+        (call.at, call.has_begun) = (now + if is_led { PATIENCE_LONG } else { PATIENCE }, false);
+        self.doubted.set(slot, own.runs() && !is_led);
+        let config = slots.group(slot).filter(|_| own.runs()).map(Group::config);
+        let verdict = verdict(slot, me, config, &all);
+        self.mark_stranded(slots, slot, verdict == Verdict::GoOn && !is_complete);
+        match verdict {
+            Verdict::GoOn if is_complete => go_on(slots, around, slot, own, losses),
+            Verdict::StepDown if is_complete => slots.discard(around, slots.place(slot)),
+            _ => {}
+        }
+    }
+
+    fn mark_stranded(&mut self, slots: &mut Slots, slot: Slot, is_stranded: bool) {
+        if self.stranded.contains(slot) != is_stranded {
+            self.stranded.set(slot, is_stranded);
+            slots.marks.changed.insert(slot);
+        }
+    }
+}
+
+impl Call {
+    fn counts(&self, now: Moment, footing: Footing) -> bool {
+        self.footing == footing && now < self.at + CALL
+    }
+
+    fn has_answer_of(&self, node: NodeId) -> bool {
+        self.answers.iter().any(|(from, _)| *from == node)
+    }
+
+    fn has_answers_of(&self, nodes: &[NodeId]) -> bool {
+        nodes.iter().all(|node| self.has_answer_of(*node))
+    }
+}
+
+fn footing(slots: &Slots, slot: Slot) -> Footing {
+    let held = holding(slots, slot);
+    (
+        held.place,
+        slots.group(slot).filter(|_| held.runs()).map_or(held.stand.last, Group::config_at),
+    )
+}
+
+/// Leads a slot in a new era, with what is `held` of it here.
+fn go_on(slots: &mut Slots, around: &mut Around, slot: Slot, held: Holding, losses: &mut Losses) {
+    let (place, route, now) = (slots.place(slot), *slots.routes.get(slot), around.context.now);
+    let era = era_by_clock(route.era.max(held.stand.era), now.wall);
+    let before = (era, route.term.max(held.stand.last.term));
+    if held.runs() {
+        let keys = slots.seats[place].table.len();
+        return slots.with_group(around, place, |group, support, out| {
+            // As for a vote: no leader before may count on this replica any more.
+            if group.is_free(support, out) {
+                losses.goes_on(slot, keys, now.moment);
+                group.revive(before, out);
+            }
+        });
+    }
+    if held.place == Place::Nowhere {
+        around.context.counters.slots_lost += 1;
+        losses.begins(slot, now.moment);
+    }
+    if slots.group(slot).is_some() {
+        slots.discard(around, place);
+    }
+    slots.begin(around, slot, Some(before));
+}

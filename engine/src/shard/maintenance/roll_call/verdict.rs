@@ -1,0 +1,104 @@
+//! Who goes on with a slot, once every member has said what it holds. All use one order, so that
+//! one of them acts.
+
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::slot_message::Config;
+
+use crate::disk::stand::Stand;
+
+/// What a node holds of a slot. The greater goes on.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) struct Holding {
+    pub(super) stand: Stand,
+    pub(super) place: Place,
+}
+
+/// Where it holds that.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) enum Place {
+    #[default]
+    Nowhere,
+    Shelf,
+    Follower,
+    Leader,
+}
+
+impl Holding {
+    /// Whether it is a replica, which may vote or lead.
+    pub(super) fn runs(self) -> bool {
+        self.place > Place::Shelf
+    }
+}
+
+/// What a node is to do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Verdict {
+    /// It is another's turn, or that of an election.
+    Wait,
+    /// Lead the slot in a new era.
+    GoOn,
+    /// Give the replica up: a shelf has more, and goes on only when no replica is left.
+    StepDown,
+}
+
+/// Decides between nodes that hold the same, so that each goes on with its share of the slots.
+pub(super) fn lot(slot: Slot, node: NodeId) -> (u64, NodeId) {
+    (rapidhash::v3::rapidhash_v3(&(node.0 ^ u128::from(slot.number())).to_le_bytes()), node)
+}
+
+/// The verdict for `me`, by what `all` hold. `config` is that of its replica, if it has one.
+pub(super) fn verdict(
+    slot: Slot,
+    me: NodeId,
+    config: Option<&Config>,
+    all: &[(NodeId, Holding)],
+) -> Verdict {
+    let Some(&(best, most)) = all.iter().max_by_key(|(node, held)| (*held, lot(slot, *node)))
+    else {
+        return Verdict::Wait;
+    };
+    let replicas = all.iter().filter(|(_, held)| held.runs());
+    let is_for_replicas = match config {
+        Some(config) => {
+            replicas.filter(|(node, _)| config.has_voter(*node)).count() >= config.majority()
+        }
+        None => replicas.count() > 0,
+    };
+    match (is_for_replicas, best == me) {
+        (false, true) => Verdict::GoOn,
+        (false, false) if config.is_some() && !most.runs() => Verdict::StepDown,
+        _ => Verdict::Wait,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::{Era, Term, Version};
+
+    use super::Place::{Follower, Leader, Shelf};
+    use super::Verdict::{GoOn, StepDown, Wait};
+    use super::*;
+
+    /// Those of three voters, each of which holds so many changes.
+    fn verdicts(held: [(Place, u64); 3]) -> [Verdict; 3] {
+        let nodes = [1, 2, 3].map(NodeId);
+        let stand = |seq| Stand { era: Era::FIRST, last: Version { term: Term(1), seq } };
+        let all = [0, 1, 2]
+            .map(|at| (nodes[at], Holding { stand: stand(held[at].1), place: held[at].0 }));
+        let config = Config { version: 1, voters: nodes.into(), learners: Vec::new() };
+        all.map(|(me, own)| verdict(Slot::default(), me, own.runs().then_some(&config), &all))
+    }
+
+    #[test]
+    fn the_best_copy_goes_on_and_one_of_equals() {
+        assert_eq!(verdicts([(Shelf, 4), (Shelf, 6), (Shelf, 5)]), [Wait, GoOn, Wait]);
+        assert_eq!(verdicts([(Shelf, 6), (Shelf, 6), (Follower, 6)]), [Wait, Wait, GoOn]);
+        assert_eq!(verdicts([(Shelf, 6); 3]).iter().filter(|is| **is == GoOn).count(), 1);
+    }
+
+    #[test]
+    fn no_shelf_goes_on_beside_a_replica() {
+        assert_eq!(verdicts([(Shelf, 9), (Follower, 6), (Follower, 5)]), [Wait; 3]);
+        assert_eq!(verdicts([(Shelf, 9), (Shelf, 6), (Leader, 5)]), [Wait, Wait, StepDown]);
+    }
+}

@@ -1,0 +1,180 @@
+//! Nodes with data directories are killed under load, one alone or three at once, and started again
+//! with the command lines that they had.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::harness::process::{folder, piccolo, run, run_well, show};
+use crate::harness::wait::pass;
+use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
+
+const LIMIT: Duration = Duration::from_mins(1);
+const COUNTERS: [&str; 8] = ["k", "k1", "k2", "k3", "k4", "k5", "k6", "k7"];
+
+/// Keys that are written once, most of them each in a slot of its own.
+const BALLAST: usize = 2000;
+
+/// Nodes whose command lines differ in name, ports and directory, with the ballast on their disks.
+fn on_disks(names: &[&str], sync: &str) -> Cluster {
+    let folder = folder("outage");
+    let nodes: Vec<Node> = names.iter().map(|name| Node::new(name, &folder)).collect();
+    let seeds: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();
+    let (seeds, expect) = (seeds.join(","), names.len().to_string());
+    let start =
+        if names.len() == 1 { &["--create"][..] } else { &["--join", &seeds, "--expect", &expect] };
+    let nodes = nodes.into_iter().map(|node| {
+        let data = folder.join(&node.name);
+        node.flags(start.iter().copied()).flags([
+            "--data-dir",
+            data.to_str().unwrap(),
+            "--sync",
+            sync,
+        ])
+    });
+    let mut cluster = Cluster { nodes: nodes.collect(), folder };
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.settle();
+    let pairs = (0..2 * BALLAST).map(|at| (at / 2).to_string());
+    let words: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();
+    assert_eq!(cluster.nodes[0].connect().call(&words), Reply::ok());
+    cluster
+}
+
+/// Returns a client once the whole ballast can be read at a node.
+fn served(node: &Node) -> Client {
+    let keys = || (0..BALLAST).map(|at| at.to_string());
+    let words: Vec<String> = std::iter::once("MGET".to_owned()).chain(keys()).collect();
+    let (client, values) = until(LIMIT, "every key is served", || {
+        let mut client = Client::try_connect(node.client).map_err(|_| node.running().printed())?;
+        match client.call(&words) {
+            Reply::Array(values) => Ok((client, values)),
+            other => Err(format!("{other:?}\n{}", node.running().printed())),
+        }
+    });
+    assert!(values.into_iter().eq(keys().map(|key| Reply::bulk(key.as_bytes()))), "keys are lost");
+    client
+}
+
+fn kill_all(cluster: &mut Cluster) {
+    let ids = cluster.live().map(|node| node.running().pid().to_string());
+    run_well(Command::new("kill").arg("-KILL").args(ids));
+    for node in &mut cluster.nodes {
+        node.process.take().unwrap().wait(LIMIT);
+    }
+}
+
+/// Counts up until a node is gone. Returns when each number was acknowledged, and the last.
+fn count(address: SocketAddr, key: &str, watch: Stopwatch) -> (Vec<Duration>, i64) {
+    let (mut client, mut times, mut last) = (Client::connect(address), Vec::new(), 0);
+    while let Ok(Reply::Integer(number)) = client.try_call(&["INCR", key]) {
+        times.push(watch.passed());
+        last = number;
+    }
+    (times, last)
+}
+
+/// What came of killing all nodes once.
+struct Kill {
+    writes: usize,
+    /// Age of the oldest write that was acknowledged and is lost.
+    lost: Option<Duration>,
+    /// From the start until all keys were served.
+    down: Duration,
+}
+
+fn kill_under_load(cluster: &mut Cluster, after: Duration) -> Kill {
+    let doors: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.client).collect();
+    let watch = Stopwatch::start();
+    let counted: Vec<_> = std::thread::scope(|scope| {
+        let counters = COUNTERS.iter().zip(doors.iter().cycle());
+        let counters: Vec<_> =
+            counters.map(|(key, door)| scope.spawn(move || count(*door, key, watch))).collect();
+        pass(after);
+        kill_all(cluster);
+        counters.into_iter().map(|counter| counter.join().unwrap()).collect()
+    });
+    let end =
+        counted.iter().filter_map(|(times, _)| times.last().copied()).max().unwrap_or_default();
+    let started = Stopwatch::start();
+    cluster.nodes.iter_mut().for_each(Node::start);
+    let (mut client, down) = (served(&cluster.nodes[0]), started.passed());
+    let lost = COUNTERS.iter().zip(&counted).filter_map(|(key, (times, last))| {
+        let Reply::Integer(kept) = client.call(&["INCRBY", key, "0"]) else { panic!("{key}") };
+        (kept < *last).then(|| end.saturating_sub(times[times.len() - (last - kept) as usize]))
+    });
+    Kill { lost: lost.max(), writes: counted.iter().map(|(times, _)| times.len()).sum(), down }
+}
+
+/// Kills again and again: in turn with all copies made, and while they are being made. Returns
+/// the median loss, and the greatest.
+fn losses(names: &[&str], sync: &str) -> [Option<Duration>; 2] {
+    let usual = if names.len() == 1 { 5 } else { 2 };
+    let count: u64 = std::env::var("PICCOLO_CRASHES").map_or(usual, |count| count.parse().unwrap());
+    let (mut cluster, mut kills) = (on_disks(names, sync), Vec::new());
+    for number in 0..count {
+        let mut after = Duration::from_millis(150 + number * 37 % 200);
+        if number % 2 == 0 {
+            cluster.nodes.iter_mut().for_each(Node::wait_ready);
+        } else if names.len() > 1 {
+            after *= 12;
+        }
+        kills.push(kill_under_load(&mut cluster, after));
+    }
+    kills.sort_unstable_by_key(|kill| kill.lost);
+    let [median, most] = [kills.len() / 2, kills.len() - 1].map(|at| kills[at].lost);
+    let (writes, down) = (
+        kills.iter().map(|kill| kill.writes).sum::<usize>(),
+        kills.iter().map(|kill| kill.down).max(),
+    );
+    show(&format!(
+        "{names:?}, {sync}: {count} kills, {writes} writes; lost: median {median:?}, most \
+         {most:?}; served again within {down:?}"
+    ));
+    assert!(writes > 0);
+    [median, most]
+}
+
+#[test]
+fn one_with_always_loses_nothing_that_was_acknowledged() {
+    assert_eq!(losses(&["a"], "always"), [None; 2]);
+}
+
+#[test]
+fn one_with_everysec_loses_the_last_moment_at_most() {
+    let [median, most] = losses(&["a"], "everysec");
+    assert!(median < Some(Duration::from_millis(100)) && most < Some(Duration::from_secs(2)));
+}
+
+#[test]
+fn three_with_always_lose_nothing_that_was_acknowledged() {
+    assert_eq!(losses(&["a", "b", "c"], "always"), [None; 2]);
+}
+
+#[test]
+fn three_with_everysec_lose_the_last_moment_at_most() {
+    assert!(losses(&["a", "b", "c"], "everysec")[1] < Some(Duration::from_secs(2)));
+}
+
+#[test]
+fn a_machine_that_stays_away_is_waited_for_until_it_is_given_up() {
+    let mut cluster = on_disks(&["a", "b", "c"], "always");
+    kill_all(&mut cluster);
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    let admin = cluster.nodes[0].admin;
+    let recover = |more: &[&str]| {
+        run(Command::new(piccolo()).args(["recover", "--admin", &admin.0.to_string()]).args(more)).1
+    };
+    until(LIMIT, "it is known what would go on", || {
+        let printed = recover(&[]);
+        let is_known =
+            printed.starts_with("c is dead") && printed.contains("16384 slots have lost most");
+        is_known.then_some(()).ok_or(printed)
+    });
+    assert!(admin.get("/readyz").unwrap().1.contains("c is waited for"));
+    assert!(recover(&["--yes"]).ends_with("all slots are served\n"));
+    assert_eq!(served(&cluster.nodes[1]).call(&["SET", "later", "1"]), Reply::ok());
+    cluster.nodes[2].start();
+    cluster.nodes[2].wait_ready();
+    assert_eq!(served(&cluster.nodes[2]).call(&["GET", "later"]), Reply::bulk(b"1"));
+}

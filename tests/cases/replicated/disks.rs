@@ -1,0 +1,130 @@
+//! Clusters whose nodes have directories. `sim slots` cuts their power at random; these are the
+//! things that it does not look at.
+
+use piccolo_engine::disk::SyncPolicy;
+use piccolo_engine::node::{Keeps, Observed, Stop};
+use piccolo_gossip::Fatal;
+use piccolo_tests::cluster::Begin;
+use piccolo_tests::for_seeds;
+use piccolo_tests::world::{World, begin_all};
+
+use crate::{SECOND, SEEDS, no_errors};
+
+/// So many nodes of four machines, with clients that have written.
+fn with_directories(seed: u64, nodes: usize, keeps: Keeps) -> World {
+    let mut world = World::with_copies(seed, &[1, 2, 1, 2], 3);
+    (0..4).for_each(|host| world.give_drive(host, keeps, SyncPolicy::Always));
+    begin_all(&mut world, nodes);
+    world.settle(60 * SECOND);
+    world.add_busy_clients(3, &[0, 1, 2][..nodes], 10);
+    world.run(SECOND);
+    world.quiet_clients();
+    world
+}
+
+/// The power of all goes, and these are started again.
+fn outage(world: &mut World, back: &[usize]) {
+    world.running().into_iter().for_each(|host| world.cut_power(host));
+    for host in back {
+        world.start(*host, &Begin::Join(vec![0]));
+    }
+}
+
+#[test]
+fn others_lead_while_a_disk_is_full_and_it_catches_up_afterwards() {
+    for_seeds("others_lead_while_a_disk_is_full_and_it_catches_up_afterwards", SEEDS, |seed| {
+        let mut world = with_directories(seed, 3, Keeps::Keys);
+        world.drive(1).disk.leave_free(Some(0));
+        world.run_until("others lead", 20 * SECOND, |world| {
+            world.served_by().iter().all(|host| matches!(host, Some(0 | 2)))
+        });
+        world.busy_again();
+        world.run(SECOND);
+        world.quiet_clients();
+        no_errors(&world);
+        world.drive(1).disk.leave_free(None);
+        world
+            .run_until("it leads again", 30 * SECOND, |world| world.served_by().contains(&Some(1)));
+        outage(&mut world, &[1]);
+        world.run(3 * SECOND);
+        assert_eq!([0, 2].map(|other| world.remove(1, other)), [Ok(()); 2]);
+        world.settle(30 * SECOND);
+        world.audit();
+        no_errors(&world);
+    });
+}
+
+#[test]
+fn what_has_moved_away_is_forgotten_and_no_client_sees_an_error() {
+    for_seeds("what_has_moved_away_is_forgotten_and_no_client_sees_an_error", SEEDS, |seed| {
+        let mut world = with_directories(seed, 3, Keeps::Keys);
+        world.busy_again();
+        world.start(3, &Begin::Join(vec![0]));
+        world.settle(60 * SECOND);
+        world.quiet_clients();
+        world.run_until("all shelves are empty", 10 * SECOND, |world| {
+            (0..4).all(|host| Observed::of(&world.life(host).shared, 0).shelved == 0)
+        });
+        outage(&mut world, &[0, 1, 2, 3]);
+        world.settle(60 * SECOND);
+        world.audit();
+        no_errors(&world);
+    });
+}
+
+#[test]
+fn directories_are_given_to_one_node_after_the_other() {
+    for_seeds("directories_are_given_to_one_node_after_the_other", SEEDS, |seed| {
+        let mut world = crate::three_copies(seed, 3, 3);
+        world.quiet_clients();
+        for host in 0..3 {
+            world.terminate(host);
+            world.drain(&[host]);
+            world.give_drive(host, Keeps::Keys, SyncPolicy::EverySecond);
+            world.start(host, &Begin::Join(vec![0, 1, 2]));
+            world.settle(60 * SECOND);
+        }
+        outage(&mut world, &[0, 1, 2]);
+        world.settle(60 * SECOND);
+        world.audit();
+        no_errors(&world);
+    });
+}
+
+#[test]
+fn caches_that_keep_their_members_form_the_same_cluster_again() {
+    for_seeds("caches_that_keep_their_members_form_the_same_cluster_again", SEEDS, |seed| {
+        let mut world = with_directories(seed, 3, Keeps::Members);
+        let cluster = world.life(0).node.cluster();
+        outage(&mut world, &[1, 2]);
+        world.run(45 * SECOND);
+        assert!(world.has_said(1, "node-0 is waited for"), "{}", world.describe());
+        assert!(world.served_by().iter().all(Option::is_none));
+        world.start(0, &Begin::Create);
+        world.settle(30 * SECOND);
+        assert!((0..3).all(|host| world.life(host).node.cluster() == cluster));
+    });
+}
+
+/// It would begin every slot in a later era, with what was there long ago.
+#[test]
+fn a_backup_from_before_the_others_came_does_not_take_their_place() {
+    for_seeds("a_backup_from_before_the_others_came_does_not_take_their_place", SEEDS, |seed| {
+        let mut world = with_directories(seed, 1, Keeps::Keys);
+        let backup = world.drive(0).disk.fork();
+        (1..3).for_each(|host| world.start(host, &Begin::Join(vec![0])));
+        world.busy_again();
+        world.settle(60 * SECOND);
+        world.quiet_clients();
+        world.kill(0);
+        (world.drive(0).disk, world.checkers.split) = (backup, true);
+        world.start(0, &Begin::Create);
+        world.run_until("it stops", 30 * SECOND, |world| {
+            matches!(world.stops[..], [(0, Stop::Fatal(Fatal::Outdated { .. }))])
+        });
+        world.start(0, &Begin::Join(vec![1]));
+        world.settle(60 * SECOND);
+        world.audit();
+        no_errors(&world);
+    });
+}

@@ -1,0 +1,142 @@
+//! The disks of hosts, and the thread that writes the log of each process.
+
+use piccolo_engine::disk::simulated::Disk;
+use piccolo_engine::disk::{DiskNews, DiskSettings, Opening, SyncPolicy, Writer};
+use piccolo_engine::node::Keeps;
+use piccolo_engine::shard::Shared;
+use piccolo_schema::time::Moment;
+use rand::RngExt;
+
+use crate::cluster::Life;
+use crate::world::World;
+
+/// So short that logs are rewritten now and then, though there are few keys.
+const SEGMENT_BYTES: u64 = 24 << 10;
+
+/// Bytes of a shard that may be on their way to the disk.
+const UNSYNCED_BYTES_MAX: usize = 64 << 10;
+
+/// Microseconds that the thread and its disk take for what is given to them.
+const WORK_MICROS_MAX: u64 = 4000;
+
+/// The directory of a host.
+#[derive(Debug)]
+pub struct Drive {
+    /// What it lies on.
+    pub disk: Disk,
+    /// What is kept there.
+    pub keeps: Keeps,
+    /// How soon.
+    pub sync: SyncPolicy,
+    /// No call to it ends before then.
+    pub stuck_until: Moment,
+}
+
+/// What the thread of a log would hold.
+#[derive(Debug)]
+pub(crate) struct Log {
+    pub(crate) writer: Writer<Disk>,
+    /// When it next has work.
+    pub(crate) at: Moment,
+    /// To each shard that it writes for.
+    told: Vec<DiskNews>,
+}
+
+impl Life {
+    /// Reads the directory of its host, and writes to it from now on.
+    pub(crate) fn open(&mut self, drive: &Drive, now: Moment) {
+        let mut opening = Opening::new(drive.disk.clone(), "node").expect("a directory opens");
+        self.node.resume(opening.roster(), self.clock(now).moment);
+        let settings = DiskSettings { path: "simulated".into(), sync: drive.sync };
+        let logged = if drive.keeps == Keeps::Keys { &mut self.shards[..] } else { &mut [] };
+        for desk in &mut *logged {
+            desk.shard.keep_on_disk(&settings, opening.roster().cluster, UNSYNCED_BYTES_MAX);
+        }
+        while let Some(lot) = opening.next_lot().expect("a log is whole") {
+            for desk in &mut *logged {
+                desk.shard.replay(&lot).expect("a log makes sense");
+            }
+        }
+        opening.segment_bytes = SEGMENT_BYTES;
+        let writer = opening.into_writer(self.node.me(), drive.sync, logged.len() as u16);
+        let told = vec![DiskNews::default(); logged.len()];
+        self.log = Some(Log { writer: writer.expect("a disk syncs"), at: now, told });
+    }
+
+    /// Gives the blocks that are due to the log; or `all`. Returns whether there were any.
+    fn hand_over(&mut self, shard: usize, all: bool) -> bool {
+        let Some(log) = &mut self.log else { return false };
+        let mut any = false;
+        while let Some(block) = self.shards[shard].shard.take_block(all) {
+            log.writer.push(block);
+            any = true;
+        }
+        any
+    }
+
+    /// Has everything on disk, as a process does that stops in good order.
+    pub(crate) fn close_log(&mut self, now: Moment) {
+        for shard in 0..self.shards.len() {
+            self.hand_over(shard, true);
+        }
+        if let Some(log) = self.log.take() {
+            log.writer.close(self.clock(now)).expect("the disk takes the rest");
+        }
+    }
+}
+
+impl World {
+    /// Gives a host an empty directory, in place of any that it had.
+    pub fn give_drive(&mut self, host: usize, keeps: Keeps, sync: SyncPolicy) {
+        let disk = Disk::new(self.time.rng.random());
+        self.hosts[host].drive = Some(Drive { disk, keeps, sync, stuck_until: Moment(0) });
+    }
+
+    /// The directory of a host that has one.
+    pub fn drive(&mut self, host: usize) -> &mut Drive {
+        self.hosts[host].drive.as_mut().expect("this host has a directory")
+    }
+
+    /// Ends the process of a host, and loses any part of what its disk had not synced.
+    pub fn cut_power(&mut self, host: usize) {
+        self.kill(host);
+        self.drive(host).disk.cut_power();
+    }
+
+    /// Passes on what a shard has for the log after its turn.
+    pub(crate) fn feed_log(&mut self, host: usize, shard: usize) {
+        if self.life(host).hand_over(shard, false) {
+            self.wake_log(host);
+        }
+    }
+
+    pub(crate) fn wake_log(&mut self, host: usize) {
+        let at = self.time.now + self.time.micros(100..=WORK_MICROS_MAX);
+        if let Some(log) = &mut self.life(host).log {
+            log.at = log.at.min(at);
+        }
+    }
+
+    /// A turn of the thread of a log.
+    pub(crate) fn write_log(&mut self, host: usize) {
+        let (now, pause) = (self.time.now, self.time.micros(100..=WORK_MICROS_MAX));
+        let life = self.life(host);
+        let (id, clock, Some(mut log)) = (life.id, life.clock(now), life.log.take()) else {
+            return;
+        };
+        // What fails is tried again, and shards hear of it.
+        drop(log.writer.work(clock, Shared::logged_bytes(&life.shared)));
+        log.at = life.world_time(log.writer.deadline()).max(now + pause);
+        life.node.roster_written(clock.moment, log.writer.roster_written());
+        for (index, told) in log.told.iter_mut().enumerate() {
+            if std::mem::replace(told, log.writer.news(index)) != *told {
+                let shard = &mut self.life(host).shards[index].shard;
+                shard.set_now(clock);
+                shard.hear_disk(*told);
+                self.soon(id, index);
+            }
+        }
+        self.life(host).log = Some(log);
+        self.take_node_actions(host);
+    }
+}

@@ -1,0 +1,154 @@
+//! The troubles of clusters with disks. With `always` the power goes at any moment, and no answer
+//! may be undone by it. With `everysec` that holds of all but the last two seconds.
+
+use piccolo_engine::disk::SyncPolicy;
+use piccolo_engine::node::Keeps;
+
+use super::{BUSY_MICROS, CALM_MICROS, Play, SECOND};
+use crate::cluster::Begin;
+use crate::slots::Trouble;
+
+impl Play {
+    pub(super) fn disk_trouble(&mut self, trouble: Trouble, victim: usize, others: &[usize]) {
+        match trouble {
+            Trouble::PowerCut => {
+                let mut hit = self.world.running();
+                hit.retain(|host| *host == victim || self.world.time.chance(0.4));
+                self.power_cuts(&hit, victim, others);
+            }
+            Trouble::Outage => self.power_cuts(&self.world.running(), victim, others),
+            Trouble::Shutdown => self.shut_down(),
+            Trouble::Loss => self.lose(victim, others),
+            Trouble::Leave => self.leave(victim, others),
+            _ => self.bad_disk(trouble, victim),
+        }
+        self.thin = true;
+    }
+
+    fn syncs_always(&self) -> bool {
+        self.sync == Some(SyncPolicy::Always)
+    }
+
+    /// The power goes, perhaps while one node is behind, and perhaps again amid the recovery.
+    fn power_cuts(&mut self, hit: &[usize], victim: usize, others: &[usize]) {
+        if self.syncs_always() && self.world.time.chance(0.4) {
+            self.world.network.cuts.extend(Trouble::CutOff.cuts(victim, others));
+            self.run(0, 3000);
+        }
+        loop {
+            self.cut_power(hit);
+            self.world.network.cuts.clear();
+            self.start_again(hit);
+            if self.world.time.chance(0.7) {
+                return;
+            }
+        }
+    }
+
+    fn cut_power(&mut self, hit: &[usize]) {
+        if !self.syncs_always() {
+            if hit == self.world.running() && self.world.time.chance(0.5) {
+                // The last writes to these keys may be lost; their histories end here.
+                self.world.sharing.retire();
+            } else {
+                self.rest_writers();
+            }
+        }
+        for host in hit {
+            self.world.cut_power(*host);
+        }
+    }
+
+    /// Has nothing written for as long as `everysec` may lose.
+    fn rest_writers(&mut self) {
+        self.world.clients.iter_mut().for_each(|client| client.only_reads = true);
+        self.settle();
+        self.world.run(2 * SECOND);
+    }
+
+    /// Starts hosts as they were started at first, at once or one after the other.
+    fn start_again(&mut self, hosts: &[usize]) {
+        self.pace(CALM_MICROS);
+        let (mut hosts, apart) = (hosts.to_vec(), [0, 1500, 6000][self.world.time.below(3)]);
+        while !hosts.is_empty() {
+            let host = hosts.swap_remove(self.world.time.below(hosts.len()));
+            self.run(0, apart);
+            let all = (0..self.world.hosts.len()).collect();
+            self.world.hosts[host].shards = 1 + self.world.time.below(3) as u16;
+            let is_creator = host == 0 && self.has_first_disk;
+            self.world.start(host, &if is_creator { Begin::Create } else { Begin::Join(all) });
+        }
+        self.world.clients.iter_mut().for_each(|client| client.only_reads = false);
+        self.run(0, 6000);
+        self.pace(BUSY_MICROS);
+        self.run(0, 500);
+    }
+
+    /// All nodes are told to stop, within a moment or one after the other: nothing is lost.
+    fn shut_down(&mut self) {
+        let (hosts, apart) = (self.world.running(), [0, 500, 4000][self.world.time.below(3)]);
+        for host in &hosts {
+            self.world.terminate(*host);
+            self.run(0, apart);
+            self.pace(CALM_MICROS);
+        }
+        self.world.drain(&hosts);
+        self.start_again(&hosts);
+    }
+
+    /// The power goes, and one machine stays away or comes back with an empty disk.
+    fn lose(&mut self, victim: usize, others: &[usize]) {
+        self.settle();
+        self.pace(BUSY_MICROS);
+        self.run(0, 500);
+        self.cut_power(&self.world.running());
+        self.start_again(others);
+        self.pace(CALM_MICROS);
+        self.world.run(4 * SECOND);
+        assert!(self.world.served_by().iter().all(Option::is_none), "nobody waits for {victim}");
+        if self.world.time.chance(0.7) {
+            self.world.remove(others[0], victim).expect("who is missing is dead");
+            self.settle();
+        }
+        if self.world.time.chance(0.5) {
+            self.world.give_drive(victim, Keeps::Keys, self.sync.unwrap_or_default());
+            self.has_first_disk &= victim != 0;
+        }
+        self.start_again(&[victim]);
+    }
+
+    /// The power goes just when a node has left for good, and has taken its disk along.
+    fn leave(&mut self, victim: usize, others: &[usize]) {
+        self.pace(CALM_MICROS);
+        self.world.leave(victim);
+        self.world.run_until("the leaver is gone", 60 * SECOND, |world| {
+            !world.running().contains(&victim)
+        });
+        self.world.give_drive(victim, Keeps::Keys, self.sync.unwrap_or_default());
+        self.has_first_disk &= victim != 0;
+        self.cut_power(others);
+        self.start_again(&[others, &[victim]].concat());
+    }
+
+    /// A disk stands still or is full for a while, at the end of which the power may go.
+    fn bad_disk(&mut self, trouble: Trouble, victim: usize) {
+        let span = self.world.time.micros(100_000..=12_000_000);
+        let until = self.world.time.now + span;
+        if trouble == Trouble::StuckDisk {
+            self.world.drive(victim).stuck_until = until;
+        } else {
+            let free = self.world.time.below(80_000);
+            self.world.drive(victim).disk.leave_free(Some(free));
+        }
+        self.world.run(span.min(SECOND));
+        self.pace(CALM_MICROS);
+        self.world.run(span.saturating_sub(SECOND));
+        self.world.drive(victim).disk.leave_free(None);
+        if self.world.time.chance(0.5) {
+            self.run(0, 1500);
+            let all = self.world.running();
+            self.cut_power(&all);
+            self.start_again(&all);
+        }
+    }
+}
