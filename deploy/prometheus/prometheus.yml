@@ -12,26 +12,25 @@ scrape_configs:
   # Every node of the cluster, found by asking any of them. Who joins appears by itself, who leaves
   # or dies goes.
   - job_name: piccolo
+    # Nodes with --admin-token need each of these lines:
+    # authorization: {credentials_file: /etc/piccolo/admin.token}
     http_sd_configs:
       # Admin addresses of a few nodes that are there for good; here those of `piccolo dev`. One
       # would do, as long as it lives: Prometheus keeps the last list of one that does not answer.
       # A node that is in several lists is scraped once.
       - url: http://127.0.0.1:7381/v1/cluster/prometheus-sd
         refresh_interval: 15s
+        # authorization: {credentials_file: /etc/piccolo/admin.token}
       - url: http://127.0.0.1:7391/v1/cluster/prometheus-sd
         refresh_interval: 15s
+        # authorization: {credentials_file: /etc/piccolo/admin.token}
       - url: http://127.0.0.1:7401/v1/cluster/prometheus-sd
         refresh_interval: 15s
+        # authorization: {credentials_file: /etc/piccolo/admin.token}
     relabel_configs:
       # The stable name stands for the node, also when it comes back at another address.
       - source_labels: [node]
         target_label: instance
-      # Admin listeners answer on their own machine alone. Where a proxy on each machine lets
-      # Prometheus in, say at port 9381, this rule aims at it by the host of the peer address:
-      # - source_labels: [__meta_piccolo_peer]
-      #   regex: (.+):\d+
-      #   replacement: $1:9381
-      #   target_label: __address__
 
   # The REST gateway is no member of the cluster, so no node knows of it: name each one here,
   # or take this job away if there is none: an alert watches over what it names.

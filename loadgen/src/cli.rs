@@ -18,7 +18,8 @@ use crate::values::Sizes;
 #[derive(Debug, Parser)]
 #[command(name = "loadgen", version, subcommand_required = true, arg_required_else_help = true)]
 #[command(after_help = "Exit codes: 0 ok, 1 the target or this machine fails, 2 wrong command \
-line, 3 requests failed or the rate was not kept, 4 verify found something lost, stale or corrupt.")]
+line, 3 requests failed or the rate was not kept, 4 verify found something lost, stale or \
+corrupt.")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

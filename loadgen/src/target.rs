@@ -43,8 +43,8 @@ impl FromStr for Target {
     fn from_str(text: &str) -> Result<Self, String> {
         let shape = || {
             format!(
-                "{text:?} is no target: give HOST:PORT, resp://HOST:PORT, resp+cluster://HOST:PORT, \
-                 http://HOST:PORT or capnp://HOST:PORT"
+                "{text:?} is no target: give HOST:PORT, resp://HOST:PORT, \
+                 resp+cluster://HOST:PORT, http://HOST:PORT or capnp://HOST:PORT"
             )
         };
         let (scheme, rest) = text.split_once("://").unwrap_or(("resp", text));

@@ -29,7 +29,10 @@ const NODES_MAX: i64 = 32;
 const READY_PATIENCE: Duration = Duration::from_mins(1);
 
 /// How often a node is asked whether it is ready.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+/// How often is said at most what is waited for.
+const SAY_EVERY: Duration = Duration::from_secs(1);
 
 /// How long is waited for the nodes after SIGTERM, before they are killed. Short: all stop at
 /// once, so that there is nobody to hand anything over to.
@@ -123,8 +126,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Before anything is started: a port that is taken. After that: a node that ended by itself
-    /// or did not become ready.
+    /// Before anything is started: a node's port that is taken. After that: a node that ended by
+    /// itself or did not become ready.
     pub fn run(&mut self, out: &mut dyn Write) -> Result<(), CliError> {
         match self.start().and_then(|()| self.stay(out)) {
             Ok(()) | Err(End::Asked) => Ok(()),
@@ -141,9 +144,6 @@ impl Cluster {
         self.ports = Ports::of_nodes(self.flags.base_port, nodes)?;
         for ports in &self.ports {
             ports.check_free()?;
-        }
-        if let Some(rest) = self.rest() {
-            check_free(rest, "rest-port")?;
         }
         for (index, own) in self.ports.clone().into_iter().enumerate() {
             let seed = self.ports.first().filter(|_| index > 0).map(|first| first.peer());
@@ -165,28 +165,37 @@ impl Cluster {
     }
 
     fn stay(&mut self, out: &mut dyn Write) -> Result<(), End> {
-        let nodes = counted(self.ports.len(), "node starts", "nodes start");
-        writeln!(out, "{nodes}; this takes up to 20 seconds").map_err(CliError::Output)?;
-        out.flush().map_err(CliError::Output)?;
-        self.await_ready()?;
-        if let Some(listen) = self.rest() {
-            if let Some(plan) = Plan::cerializer(listen, &self.ports, self.flags.log_level)? {
-                self.add(plan)?;
-                self.await_ready()?;
-            } else {
-                let text = "no REST: there is no program `cerializer` beside this one";
-                writeln!(out, "{text}").map_err(CliError::Output)?;
-            }
-        }
+        say(out, &format!("Watch the cluster at http://{}/\n", self.ports[0].admin()))?;
+        say(out, &counted(self.ports.len(), "node starts", "nodes start"))?;
+        self.await_ready(0, out)?;
+        self.start_rest(out)?;
         self.greet(out).map_err(CliError::Output)?;
         self.await_end()
     }
 
-    /// Waits until every node has every seat that is meant for it.
-    fn await_ready(&mut self) -> Result<(), End> {
+    /// The nodes are of use without it.
+    fn start_rest(&mut self, out: &mut dyn Write) -> Result<(), End> {
+        let Some(listen) = self.rest() else { return Ok(()) };
+        if let Err(taken) = check_free(listen, "rest-port") {
+            return say(out, &format!("no REST: {taken}"));
+        }
+        let Some(plan) = Plan::cerializer(listen, &self.ports, self.flags.log_level)? else {
+            return say(out, "no REST: there is no program `cerializer` beside this one");
+        };
+        self.add(plan)?;
+        self.await_ready(self.ports.len(), out)
+    }
+
+    /// Waits until the children from `first` on are ready, and says now and then for what.
+    fn await_ready(&mut self, first: usize, out: &mut dyn Write) -> Result<(), End> {
         let deadline = Deadline::after(READY_PATIENCE);
-        for index in 0..self.children.len() {
+        let (mut silence, mut said) = (Deadline::after(SAY_EVERY), String::new());
+        for index in first..self.children.len() {
             while let Some(reason) = self.not_ready(index) {
+                if silence.left().is_none() && reason != said {
+                    say(out, &format!("  waiting for {}: {reason}", self.name(index)))?;
+                    (silence, said) = (Deadline::after(SAY_EVERY), reason.clone());
+                }
                 if deadline.left().is_none() {
                     let node = self.name(index);
                     let seconds = READY_PATIENCE.as_secs();
@@ -204,6 +213,7 @@ impl Cluster {
         match http::exchange("GET", &address, "/readyz", http::PATIENCE) {
             Ok(answer) if answer.status == 200 => None,
             Ok(answer) => Some(http::detail(&answer.body).unwrap_or_default()),
+            Err(CliError::Unreachable { reason, .. }) => Some(reason),
             Err(error) => Some(error.to_string()),
         }
     }
@@ -273,7 +283,7 @@ impl Cluster {
         }
         // As this one was called: it need not be on the PATH.
         let piccolo = std::env::args().next().unwrap_or_else(|| "piccolo".to_owned());
-        for command in ["members", "ring", "locate greeting"] {
+        for command in ["status", "top", "ring", "locate greeting"] {
             writeln!(out, "  {piccolo} {command} --admin {admin}")?;
         }
         writeln!(
@@ -313,6 +323,10 @@ impl Cluster {
             child.wait().unwrap_or_default();
         }
     }
+}
+
+fn say(out: &mut dyn Write, line: &str) -> Result<(), End> {
+    Ok(writeln!(out, "{line}").and_then(|()| out.flush()).map_err(CliError::Output)?)
 }
 
 /// Makes what ends a program of the terminal an event, read from a pipe in a thread of its own.

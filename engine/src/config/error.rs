@@ -160,10 +160,11 @@ pub enum ConfigError {
         /// As given.
         address: SocketAddr,
     },
-    /// An admin address beyond this machine; the admin listener asks for no password.
+    /// An admin address beyond this machine, and nothing says who is answered there.
     #[error(
         "--admin {address} is open to other machines, and the admin listener asks for no \
-         password: listen on 127.0.0.1"
+         password: give --admin-token FILE, or --admin-open-probes for health checks and metrics \
+         alone, or listen on 127.0.0.1"
     )]
     OpenAdmin {
         /// As given.

@@ -50,6 +50,7 @@ fn as_flag(
         _ if switch => return Err(ConfigError::Switch { file: file(), key: key.into() }),
         // What everybody writes who does not know of `off`.
         Value::Boolean(false) if key == "pin" => "off".into(),
+        Value::Boolean(on) if key == "admin-open-probes" => on.to_string(),
         Value::Boolean(given) => {
             return Err(ConfigError::NoSwitch { file: file(), key: key.into(), given: *given });
         }
@@ -137,7 +138,9 @@ mod tests {
 
     #[test]
     fn true_and_false_are_refused_for_what_is_no_switch() {
-        for key in words::<Settings>().iter().filter(|key| *key != "create") {
+        for key in
+            words::<Settings>().iter().filter(|key| *key != "create" && *key != "admin-open-probes")
+        {
             for value in ["true", "false"] {
                 let text = format!("{key} = {value}");
                 if text == "pin = false" {

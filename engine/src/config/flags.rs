@@ -48,9 +48,16 @@ pub struct Settings {
     /// Listen here for other nodes, TCP and UDP [default: 127.0.0.1:7380]
     #[arg(long, env = "PICCOLO_PEER", value_name = "ADDR", value_parser = address(7380))]
     pub peer: Option<SocketAddr>,
-    /// Listen here for health checks and the admin API, HTTP [default: 127.0.0.1:7381]
+    /// Listen here for health checks, the admin API and the page, HTTP [default: 127.0.0.1:7381]
     #[arg(long, env = "PICCOLO_ADMIN", value_name = "ADDR", value_parser = address(7380))]
     pub admin: Option<SocketAddr>,
+    /// File of the token that --admin asks for; with it, --admin may be open to other machines
+    #[arg(long, env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE")]
+    pub admin_token: Option<PathBuf>,
+    /// Answer /livez, /readyz and /metrics to other machines, and without a token
+    #[arg(long, env = "PICCOLO_ADMIN_OPEN_PROBES", value_name = "true|false", num_args = 0..=1,
+          require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    pub admin_open_probes: Option<bool>,
     /// Tell clients to come here [default: --client]
     #[arg(long, env = "PICCOLO_ADVERTISE_CLIENT", value_name = "ADDR",
           value_parser = address(7380))]
@@ -113,6 +120,10 @@ pub struct Settings {
     /// Bytes that moving slots may send in a second, such as 50m; 0 for no limit [default: 0]
     #[arg(long, env = "PICCOLO_MOVE_BYTES_PER_SECOND", value_name = "BYTES")]
     pub move_bytes_per_second: Option<ByteCount>,
+    /// Steps of moves that each shard takes on in a second; 0 for no limit [default: 4000]
+    #[arg(long, env = "PICCOLO_MOVE_STEPS_PER_SECOND", value_name = "N",
+          value_parser = whole::<u32>("steps, such as 4000, or 0 for no limit"))]
+    pub move_steps_per_second: Option<u32>,
     /// Client connections at most [default: 10000]
     #[arg(long, env = "PICCOLO_CLIENTS_MAX", value_name = "N",
           value_parser = whole::<u32>("connections, from 1 to 1000000, such as 10000"))]
@@ -142,6 +153,8 @@ impl Settings {
             cluster_client: self.cluster_client.or(lower.cluster_client),
             peer: self.peer.or(lower.peer),
             admin: self.admin.or(lower.admin),
+            admin_token: self.admin_token.or(lower.admin_token),
+            admin_open_probes: self.admin_open_probes.or(lower.admin_open_probes),
             advertise_client: self.advertise_client.or(lower.advertise_client),
             advertise_cluster_client: self
                 .advertise_cluster_client
@@ -162,6 +175,7 @@ impl Settings {
             down_grace: self.down_grace.or(lower.down_grace),
             move_slots_max: self.move_slots_max.or(lower.move_slots_max),
             move_bytes_per_second: self.move_bytes_per_second.or(lower.move_bytes_per_second),
+            move_steps_per_second: self.move_steps_per_second.or(lower.move_steps_per_second),
             clients_max: self.clients_max.or(lower.clients_max),
             log_level: self.log_level.or(lower.log_level),
             members_dir: self.members_dir.or(lower.members_dir),

@@ -65,9 +65,13 @@ pub struct Config {
     pub cluster_client: SocketAddr,
     /// Where other nodes are listened for, by TCP and UDP. Default 127.0.0.1:7380.
     pub peer: SocketAddr,
-    /// Where the admin listener is. Default 127.0.0.1:7381; always on this machine, since it asks
-    /// for no password.
+    /// Where the admin listener is. Default 127.0.0.1:7381; open to other machines only with one
+    /// of the next two.
     pub admin: SocketAddr,
+    /// File of the token that the admin listener asks for. Default none.
+    pub admin_token: Option<PathBuf>,
+    /// Whether health checks and metrics are answered to everybody. Default no.
+    pub admin_open_probes: bool,
     /// Where clients are told to come. Default: `client`.
     pub advertise_client: SocketAddr,
     /// Where cluster clients are told to come. Default: `cluster_client`.

@@ -42,6 +42,7 @@ impl Config {
             ("cluster-client", text(&self.cluster_client)),
             ("peer", text(&self.peer)),
             ("admin", text(&self.admin)),
+            ("admin-open-probes", Value::Boolean(self.admin_open_probes)),
             ("advertise-client", text(&self.advertise_client)),
             ("advertise-cluster-client", text(&self.advertise_cluster_client)),
             ("advertise-peer", text(&self.advertise_peer)),
@@ -58,9 +59,11 @@ impl Config {
             ("down-grace", number(self.down_grace.as_secs())),
             ("move-slots-max", number(self.moves.slots_max.into())),
             ("move-bytes-per-second", text(&ByteCount(self.moves.bytes_per_second))),
+            ("move-steps-per-second", number(self.moves.steps_per_second)),
             ("clients-max", number(self.clients_max.into())),
             ("log-level", text(&self.log_level.to_string().to_lowercase())),
         ]);
+        entries.extend(self.admin_token.iter().map(|file| ("admin-token", text(&file.display()))));
         if let Some(disk) = &self.disk {
             entries.extend([("data-dir", text(&disk.path.display())), ("sync", text(&disk.sync))]);
         }

@@ -201,7 +201,7 @@ fn numbers_have_their_range() {
     assert_eq!(config("--create --drain 0").drain, Duration::ZERO);
     assert_eq!(config("--create --max-memory 1m").max_memory, 1 << 20);
     assert_eq!(config("--create --evict volatile-TTL").evict, Policy::VolatileTtl);
-    let moves = MoveBudget { slots_max: 3 * 64, bytes_per_second: 0 };
+    let moves = MoveBudget { slots_max: 3 * 64, ..MoveBudget::default() };
     assert_eq!(config("--create --shards 3").moves, moves);
 }
 
@@ -292,7 +292,9 @@ fn a_printed_configuration_gives_the_same_one() {
          --admin 127.0.0.1:3 --advertise-client 10.0.0.1:4 --advertise-peer 10.0.0.1:5 \
          --pin 0,3 --max-memory 1500k --value-bytes-max 1m --zone r1 --weight 3 --drain 5 \
          --evict allkeys-LRU --down-grace 6 --clients-max 7 --log-level debug --move-slots-max 8 \
-         --move-bytes-per-second 50m",
+         --move-bytes-per-second 50m --move-steps-per-second 0",
+        "--create --admin 0.0.0.0:3 --admin-token t",
+        "--create --admin 0.0.0.0:3 --admin-open-probes",
     ] {
         let printed = config(line).to_toml();
         let file = Temporary::holding("print", &printed);
@@ -304,7 +306,9 @@ fn a_printed_configuration_gives_the_same_one() {
 fn a_printed_configuration_has_every_key_but_no_password() {
     let printed = config("--create --requirepass hush --data-dir d").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
-    let both = printed + &config("--join a:1 --expect 1 --cluster-key k --members-dir m").to_toml();
+    let both = printed
+        + &config("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m")
+            .to_toml();
     let hidden = ["requirepass"];
     for word in words::<Settings>().iter().filter(|word| !hidden.contains(&word.as_str())) {
         assert!(both.contains(&format!("{word} = ")), "{word}");

@@ -35,6 +35,12 @@ const MOVE_BYTES_LOWEST: u64 = 64 << 10;
 const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 
 impl Config {
+    /// Where others are told that the admin listener is.
+    pub fn advertise_admin(&self) -> SocketAddr {
+        let host = if self.admin.ip().is_unspecified() { self.advertise_peer } else { self.admin };
+        SocketAddr::new(host.ip(), self.admin.port())
+    }
+
     /// Checks `settings` and fills in what they leave out.
     pub(super) fn of(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
         let start = start(&settings.start)?;
@@ -60,7 +66,12 @@ impl Config {
         let clients_max = settings.clients_max.unwrap_or(10_000);
         within("clients-max", clients_max.into(), 1, 1_000_000, "connections")?;
         let shards = shards(settings.shards, &pin, cores)?;
-        let moves = moves(settings.move_slots_max, settings.move_bytes_per_second, shards)?;
+        let moves = moves(
+            settings.move_slots_max,
+            settings.move_bytes_per_second,
+            settings.move_steps_per_second,
+            shards,
+        )?;
         Ok(Self {
             start,
             name: printable("name", name)?,
@@ -68,6 +79,8 @@ impl Config {
             cluster_client: addresses.cluster_client,
             peer: addresses.peer,
             admin: addresses.admin,
+            admin_token: settings.admin_token,
+            admin_open_probes: settings.admin_open_probes.unwrap_or(false),
             advertise_client: addresses.advertise_client,
             advertise_cluster_client: addresses.advertise_cluster_client,
             advertise_peer: addresses.advertise_peer,
@@ -168,7 +181,8 @@ impl Addresses {
         if !peer.ip().is_loopback() && anybody_joins {
             return Err(ConfigError::OpenPeer { address: peer });
         }
-        if !admin.ip().is_loopback() {
+        let is_guarded = settings.admin_token.is_some() || settings.admin_open_probes == Some(true);
+        if !admin.ip().is_loopback() && !is_guarded {
             return Err(ConfigError::OpenAdmin { address: admin });
         }
         let advertise_client = settings.advertise_client.unwrap_or(client);
@@ -259,6 +273,7 @@ fn shards(given: Option<u16>, pin: &Pin, cores: usize) -> Result<NonZeroU16, Con
 fn moves(
     slots_max: Option<u32>,
     bytes_per_second: Option<ByteCount>,
+    steps_per_second: Option<u32>,
     shards: NonZeroU16,
 ) -> Result<MoveBudget, ConfigError> {
     let slots_max = slots_max.unwrap_or(MoveBudget::SLOTS_EACH * u32::from(shards.get()));
@@ -267,7 +282,12 @@ fn moves(
     if bytes_per_second != 0 {
         within("move-bytes-per-second", bytes_per_second, MOVE_BYTES_LOWEST, 1 << 40, BYTES)?;
     }
-    Ok(MoveBudget { slots_max, bytes_per_second })
+    let steps_per_second = steps_per_second.map_or(MoveBudget::STEPS_PER_SECOND, u64::from);
+    if steps_per_second != 0 {
+        // With fewer, a node could not hand its slots over within the default of `--drain`.
+        within("move-steps-per-second", steps_per_second, 1000, 1_000_000, "steps")?;
+    }
+    Ok(MoveBudget { slots_max, bytes_per_second, steps_per_second })
 }
 
 fn seconds(flag: &'static str, given: Option<u64>, lowest: u64) -> Result<Duration, ConfigError> {

@@ -51,6 +51,14 @@ pub enum ServeError {
         /// What is wrong with it.
         why: String,
     },
+    /// The file of the admin token cannot be used.
+    #[error("--admin-token {}: {why}", .path.display())]
+    TokenFile {
+        /// As given.
+        path: PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
     /// The data directory cannot be used.
     #[error("--{flag} {}: {error}", .path.display())]
     Disk {

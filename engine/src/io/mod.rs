@@ -75,6 +75,7 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     if let (Some(keys), Some(file)) = (&keys, &config.cluster_key) {
         log::info!("--cluster-key {}: {}", file.display(), key_file::described(keys));
     }
+    let access = admin_access(config)?;
     let files = Files::allow(config.clients_max, config.shards.get());
     if let Some(complaint) = files.complaint(config.clients_max) {
         log::warn!("{complaint}");
@@ -103,7 +104,7 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         ..Status::default()
     }));
     let admin = admin::start_with(
-        sockets.admin.try_clone().map_err(ServeError::System)?,
+        admin::Door { listener: sockets.admin.try_clone().map_err(ServeError::System)?, access },
         view.clone(),
         requests.clone(),
         Metrics::new(view.clone(), shared.clone()),
@@ -125,6 +126,13 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     let saved = log.map_or(Ok(()), LogThread::finish);
     drop(admin);
     saved.and(result)
+}
+
+fn admin_access(config: &Config) -> Result<admin::Access, ServeError> {
+    let token = config.admin_token.as_ref().map(|path| {
+        admin::Token::read(path).map_err(|why| ServeError::TokenFile { path: path.clone(), why })
+    });
+    Ok(admin::Access { token: token.transpose()?, open_probes: config.admin_open_probes })
 }
 
 /// What the log of a node begins with.

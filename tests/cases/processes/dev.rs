@@ -107,6 +107,26 @@ fn dev_names_a_taken_port() {
     assert_eq!(marked(&folder), BTreeSet::new(), "no node is left behind");
 }
 
+#[test]
+fn dev_names_its_page_first_says_what_it_waits_for_and_does_without_rest() {
+    let (_ports, folder) = (its_ports(), folder("dev-no-rest"));
+    let holder = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut command = Command::new(piccolo());
+    command.arg("dev").arg(format!("--rest-port={}", holder.local_addr().unwrap().port()));
+    command.env(MARK, &folder);
+    let mut dev = Process::start("dev", command, &folder);
+    let said = until(SETTLE_LIMIT, "it is ready", || {
+        let said = dev.printed();
+        if said.contains("Ctrl-C ends it.") { Ok(said) } else { Err(said) }
+    });
+    dev.signal_group("INT");
+    assert!(dev.wait(END_LIMIT).success(), "{}", dev.printed());
+    assert!(said.starts_with("Watch the cluster at http://127.0.0.1:7381/\n"), "{said}");
+    for text in ["waiting for node-", "no REST: address in use", "piccolo status"] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+}
+
 /// Waits until no other case uses the ports.
 pub(crate) fn its_ports() -> MutexGuard<'static, ()> {
     PORTS.lock().unwrap_or_else(PoisonError::into_inner)

@@ -28,6 +28,7 @@ mod membership;
 mod native;
 mod open_files;
 mod outage;
+mod page;
 mod prometheus;
 mod real_input;
 mod recovery;

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::process::run_well;
-use crate::harness::{Admin, Cluster, Process, ports, until};
+use crate::harness::cluster::{PASSWORD, SETTLE_LIMIT};
+use crate::harness::network::Network;
+use crate::harness::process::{folder, piccolo, run, run_well};
+use crate::harness::{Admin, Cluster, Node, Process, ports, until};
 
 /// How long a target may take to be found and scraped: a few intervals of a second each.
 const SCRAPE_LIMIT: Duration = Duration::from_mins(1);
@@ -26,7 +28,8 @@ fn prometheus_finds_every_node_by_itself_and_what_it_scrapes_is_clean() {
     client.call(&["SET", "k", "v"]);
     client.call(&["GET", "k"]);
 
-    let prometheus = Prometheus::start(&cluster);
+    let prometheus =
+        Prometheus::start(cluster.nodes.iter().map(|node| node.admin.0), &cluster.folder, None);
     let (query, field) = ("up{job=\"piccolo\"}", "instance");
     assert_eq!(prometheus.until_up(query, field, 3), names("a b c"));
     let calls = "piccolo_commands_total{command=\"set\",result=\"ok\",node=\"a\"}";
@@ -38,7 +41,7 @@ fn prometheus_finds_every_node_by_itself_and_what_it_scrapes_is_clean() {
     let addresses = strings(&targets["data"]["activeTargets"], "scrapeUrl", |target| {
         target["labels"]["job"] == "piccolo" && target["health"] == "up"
     });
-    let metrics = |node: &crate::harness::Node| format!("http://{}/metrics", node.admin.0);
+    let metrics = |node: &Node| format!("http://{}/metrics", node.admin.0);
     assert_eq!(addresses, cluster.nodes.iter().map(metrics).collect());
 
     cluster.nodes[joined].stop();
@@ -47,6 +50,48 @@ fn prometheus_finds_every_node_by_itself_and_what_it_scrapes_is_clean() {
     let (status, text) = cluster.nodes[0].admin.get("/metrics").unwrap();
     assert_eq!(status, 200, "{text}");
     assert_eq!(promtool_says_of(&text, &cluster.folder), "");
+}
+
+#[test]
+fn prometheus_and_status_on_another_host_see_all_nodes() {
+    let (network, folder) = (Network::new(3), folder("elsewhere"));
+    let token = folder.join("admin.token").display().to_string();
+    fs::write(&token, "a-token-of-the-cases\n").unwrap();
+    let seed = format!("--join={}", network.address(0, 7380));
+    let guard = format!("--admin-token={token}");
+    let own = [
+        ("a", ["--create", &guard]),
+        ("b", [&seed, &guard]),
+        ("c", [&seed, "--admin-open-probes"]),
+    ];
+    let mut nodes = Vec::new();
+    for (at, (name, flags)) in own.into_iter().enumerate() {
+        let [client, cluster, peer] = [7379, 7382, 7380].map(|port| network.address(at, port));
+        let node = Node::at(name, [client, cluster, peer, ([0; 4], 7381).into()], &folder);
+        nodes
+            .push(node.flags(flags).flags(["--requirepass", PASSWORD]).inside(&network.inside(at)));
+    }
+    nodes.iter_mut().for_each(Node::start);
+
+    let admins = [0, 1, 2].map(|at| network.address(at, 7381));
+    let prometheus = Prometheus::start(admins.into_iter(), &folder, Some(&token));
+    assert_eq!(prometheus.until_up("piccolo_ready", "node", 3), names("a b c"));
+    let statuses = |path| admins.map(|admin| Admin(admin).get(path).unwrap().0);
+    assert_eq!([statuses("/livez"), statuses("/v1/cluster")], [[401, 401, 200], [401, 401, 403]]);
+
+    let mut status = Command::new(piccolo());
+    status.args(["status", "--check", &guard, &format!("--admin={},{}", admins[0], admins[1])]);
+    let mut says = |code, text: &str| {
+        until(SETTLE_LIMIT, text, || match run(&mut status) {
+            (ended, said) if ended.code() == Some(code) && said.contains(text) => Ok(()),
+            (_, said) => Err(said),
+        });
+    };
+    says(0, "members  3 alive");
+    nodes[0].kill();
+    says(3, "DEGRADED: a ");
+    nodes[2].kill();
+    says(4, "DOWN: ");
 }
 
 #[test]
@@ -100,22 +145,27 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it with the file that we ship, its addresses and intervals exchanged.
+    /// Starts it with the file that we ship, its addresses and intervals exchanged, and with the
+    /// lines about the token in effect if `token` names its file.
     #[track_caller]
-    fn start(cluster: &Cluster) -> Self {
+    fn start(admins: impl Iterator<Item = SocketAddr>, folder: &Path, token: Option<&str>) -> Self {
         let mut config = fs::read_to_string(shipped()).expect("read the shipped file");
-        for (shipped, node) in SHIPPED.iter().zip(&cluster.nodes) {
-            assert!(config.contains(shipped), "the shipped file does not name {shipped}");
-            config = config.replace(shipped, &node.admin.0.to_string());
+        if let Some(token) = token {
+            config = config.replace("# authorization:", "authorization:");
+            config = config.replace("/etc/piccolo/admin.token", token);
         }
-        let path = cluster.folder.join("prometheus.yml");
+        for (shipped, admin) in SHIPPED.iter().zip(admins) {
+            assert!(config.contains(shipped), "the shipped file does not name {shipped}");
+            config = config.replace(shipped, &admin.to_string());
+        }
+        let path = folder.join("prometheus.yml");
         fs::write(&path, config.replace("15s", "1s")).expect("write the configuration");
         let api = Admin(SocketAddr::from(([127, 0, 0, 1], ports::free())));
         let mut command = Command::new("prometheus");
         command.arg(format!("--config.file={}", path.display()));
-        command.arg(format!("--storage.tsdb.path={}", cluster.folder.join("tsdb").display()));
+        command.arg(format!("--storage.tsdb.path={}", folder.join("tsdb").display()));
         command.arg(format!("--web.listen-address={}", api.0));
-        let process = Process::start("prometheus", command, &cluster.folder);
+        let process = Process::start("prometheus", command, folder);
         until(SCRAPE_LIMIT, "Prometheus is ready", || match api.get("/-/ready") {
             Ok((200, _)) => Ok(()),
             other => Err(format!("{other:?}")),

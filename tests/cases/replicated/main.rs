@@ -205,7 +205,7 @@ fn has_three_copies(world: &mut World) -> bool {
 fn limit_moves(world: &mut World, bytes_per_second: u64) {
     for host in world.running() {
         for desk in &mut world.life(host).shards {
-            desk.shard.set_move_budget(MoveBudget { slots_max: 64, bytes_per_second });
+            desk.shard.set_move_budget(MoveBudget { bytes_per_second, ..MoveBudget::default() });
         }
     }
 }

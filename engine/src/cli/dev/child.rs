@@ -156,6 +156,9 @@ fn arguments(name: &str, ports: Ports, seed: Option<SocketAddr>, flags: &DevFlag
         format!("--shards={}", flags.shards),
         format!("--pin={}", flags.pin),
         format!("--log-level={}", flags.log_level),
+        // No client has to be spared while the slots are first shared out.
+        "--move-steps-per-second=0".to_owned(),
+        "--move-slots-max=1024".to_owned(),
     ];
     arguments.push(seed.map_or_else(|| "--create".into(), |seed| format!("--join={seed}")));
     arguments

@@ -71,7 +71,7 @@ pub(super) fn gossip(
         peer: config.advertise_peer,
         client: config.advertise_client,
         cluster_client: config.advertise_cluster_client,
-        admin: config.admin,
+        admin: config.advertise_admin(),
         zone: config.zone.clone(),
         weight: config.weight,
         shards: config.shards.get(),

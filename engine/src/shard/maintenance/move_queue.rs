@@ -19,6 +19,20 @@ pub struct MoveBudget {
     pub slots_max: u32,
     /// Bytes of entries sent in a second at most, by all shards together; 0 for no limit.
     pub bytes_per_second: u64,
+    /// What each shard takes on in a second at most: one for each slot that it begins with, and one
+    /// more for each copy; 0 for no limit.
+    pub steps_per_second: u64,
+}
+
+impl Default for MoveBudget {
+    /// That of a node with one shard.
+    fn default() -> Self {
+        Self {
+            slots_max: Self::SLOTS_EACH,
+            bytes_per_second: 0,
+            steps_per_second: Self::STEPS_PER_SECOND,
+        }
+    }
 }
 
 impl MoveBudget {
@@ -27,12 +41,18 @@ impl MoveBudget {
     /// only.
     pub const SLOTS_EACH: u32 = 64;
 
+    /// Unless told otherwise. A copy of a small slot costs all nodes some 200 us, most of it for
+    /// the steps and not for the keys: with no limit a cluster of small slots has no time for its
+    /// clients until all is in place.
+    pub const STEPS_PER_SECOND: u64 = 4000;
+
     /// The part of one of so many shards.
     fn part(self, shards: u16) -> Self {
         let shards = u32::from(shards);
         Self {
             slots_max: self.slots_max.div_ceil(shards).max(1),
             bytes_per_second: self.bytes_per_second.div_ceil(shards.into()),
+            ..self
         }
     }
 }
@@ -76,13 +96,13 @@ impl Default for MoveQueue {
             patient: SlotSet::default(),
             paused: false,
             slots_max: 0,
-            starts: Throttle::of(EFFORT_PER_SECOND),
+            starts: Throttle::default(),
             pace: Throttle::default(),
             hurries: false,
             due: Moment(0),
             woken: false,
         };
-        queue.limit(MoveBudget { slots_max: MoveBudget::SLOTS_EACH, bytes_per_second: 0 }, 1);
+        queue.limit(MoveBudget::default(), 1);
         queue
     }
 }
@@ -90,7 +110,8 @@ impl Default for MoveQueue {
 impl MoveQueue {
     /// Keeps to a part of what the node may spend.
     pub(crate) fn limit(&mut self, budget: MoveBudget, shards: u16) {
-        let MoveBudget { slots_max, bytes_per_second } = budget.part(shards);
+        let MoveBudget { slots_max, bytes_per_second, steps_per_second } = budget.part(shards);
+        self.starts.per_second = steps_per_second;
         self.slots_max = slots_max as usize;
         // What was sent under the limit before may be paid for only minutes from now.
         self.pace = Throttle::of(bytes_per_second);
@@ -160,12 +181,6 @@ impl MoveQueue {
         self.patient.clear();
     }
 }
-
-/// What a shard takes on in a second at most: one for each slot that it begins with, and
-/// [`COPY_EFFORT`] more for each copy. A copy of a small slot costs all nodes some 200 us, most of
-/// it for the steps and not for the keys: with no limit a cluster of small slots has no time for
-/// its clients until all is in place.
-const EFFORT_PER_SECOND: u64 = 4000;
 
 /// What a copy takes beside a slot that only gets another leader, which costs little and which
 /// whoever stops has to wait for.
@@ -276,7 +291,7 @@ mod tests {
             queue.begin(0, 0, Moment(0) + Duration::from_millis(millis), &mut moves);
             began.append(&mut moves);
         }
-        let most = EFFORT_PER_SECOND as usize / 10 + EFFORT_PER_SECOND as usize / 100;
+        let most = MoveBudget::STEPS_PER_SECOND as usize * 11 / 100;
         assert!((most - 10..=most + 1).contains(&began.len()), "{} slots began", began.len());
         assert!(began.iter().all(|slot| slot.number() >= 1000));
         assert!(queue.starts.deadline() > Moment(0) + Duration::from_millis(99));
@@ -284,9 +299,12 @@ mod tests {
 
     #[test]
     fn every_shard_moves_something() {
-        let part = MoveBudget { slots_max: 2, bytes_per_second: 10 }.part(4);
-        assert_eq!(part, MoveBudget { slots_max: 1, bytes_per_second: 3 });
-        let unlimited = MoveBudget { slots_max: 256, bytes_per_second: 0 }.part(4);
-        assert_eq!(unlimited, MoveBudget { slots_max: 64, bytes_per_second: 0 });
+        let budget = |slots_max, bytes_per_second| MoveBudget {
+            slots_max,
+            bytes_per_second,
+            steps_per_second: 7,
+        };
+        assert_eq!(budget(2, 10).part(4), budget(1, 3));
+        assert_eq!(budget(256, 0).part(4), budget(64, 0));
     }
 }
