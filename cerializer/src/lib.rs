@@ -3,6 +3,7 @@
 //! * [`config`]: what it is told when it starts.
 //! * [`clock`]: time, coarse and exact.
 //! * [`http`]: what HTTP means here; no I/O.
+//! * [`resp`]: the protocol of Redis; no I/O.
 //! * [`upstream`]: the nodes.
 //! * [`front`]: the HTTP side.
 //!
@@ -14,4 +15,5 @@ pub mod clock;
 pub mod config;
 pub mod front;
 pub mod http;
+pub mod resp;
 pub mod upstream;

@@ -5,7 +5,7 @@ Starts piccolo (one shard), cerializer, redis-server and webdis on loopback, loa
 turn (GET and PUT of 100-byte values, 50 kept connections), and reads from /proc what all
 processes of a side have used. Prints medians over the rounds, and the ratio as the median of the
 ratios of the single rounds: what disturbs the machine in one round disturbs both sides of that
-round's ratio.
+round's ratio. A batch of 100 reads is measured beside our own single GET.
 
   bench_rest.py --piccolo target/release/piccolo --cerializer target/release/cerializer
 
@@ -28,6 +28,7 @@ from servers import cpu_s, free_ports
 KEYS = 10_000
 VALUE = "v" * 100
 CONNECTIONS = 50
+BATCH_ITEMS = 100
 
 SCRIPT = """
 local at = 0
@@ -101,7 +102,10 @@ def scripts(folder):
     """Lua for wrk, by side and operation."""
     body = f'"{VALUE}"'
     plain = '{["Content-Type"] = "text/plain"}'
+    reads = [{"op": "get", "key": f"key:{at + 1:06}"} for at in range(BATCH_ITEMS)]
+    batch = json.dumps({"ops": reads}, separators=(",", ":"))
     parts = {
+        ("ours", "batch"): ("POST", "/v1/batch", "nil", f"'{batch}'"),
         ("ours", "put"): ("PUT", "/v1/kv/key:%%06d", plain, body),
         ("ours", "get"): ("GET", "/v1/kv/key:%%06d", "nil", "nil"),
         ("theirs", "put"): ("PUT", "/SET/key:%%06d", plain, body),
@@ -155,6 +159,8 @@ def main():
                     for side, (processes, port) in both.items():
                         found = run(processes, port, files[side, op], args.secs)
                         figures.setdefault((op, side), []).append(found)
+                found = run(*both["ours"], files["ours", "batch"], args.secs)
+                figures.setdefault(("batch", "ours"), []).append(found)
         finally:
             for processes, _ in both.values():
                 for process in processes:
@@ -171,6 +177,10 @@ def main():
             f"| {op.upper()} | {median[0]:.1f} | {median[1]:.1f} | {ratio:.2f} |"
             f" {rates[0]:.0f} / {rates[1]:.0f} |"
         )
+    batches, singles = figures["batch", "ours"], figures["get", "ours"]
+    ratio = statistics.median(a[0] / b[0] for a, b in zip(batches, singles, strict=True))
+    cost = statistics.median(cost for cost, _ in batches)
+    print(f"\nA batch of {BATCH_ITEMS} reads: {cost:.1f} us, {ratio:.1f} times a single GET.")
 
 
 if __name__ == "__main__":

@@ -47,11 +47,27 @@ pub enum ConfigError {
         address: SocketAddr,
     },
     /// A token that is empty or no header could carry.
-    #[error("--token: use 1 to {bytes_max} printable ASCII characters without spaces")]
+    #[error("--{flag}: use 1 to {bytes_max} printable ASCII characters without spaces")]
     BadToken {
+        /// Which of the two.
+        flag: &'static str,
         /// Bytes allowed.
         bytes_max: usize,
     },
+    /// A token that only reads, where its holder could write anyway.
+    #[error("--read-token: set --token too, and to another one")]
+    ReadTokenAlone,
+    /// What no browser would send as an origin.
+    #[error(
+        "--cors-origins {given:?}: write an origin without a path, such as https://app.example"
+    )]
+    BadOrigin {
+        /// As given.
+        given: String,
+    },
+    /// Every origin, without a token.
+    #[error("--cors-origins * opens all keys to every web page: set --token too, or name origins")]
+    AnyOrigin,
     /// A password that no node has, or that is longer than cerializer can tell one.
     #[error(
         "--node-password: write what the nodes' --requirepass says, 1 to {bytes_max} bytes, or \

@@ -39,6 +39,12 @@ pub struct Settings {
     /// Bearer token that requests must carry
     #[arg(long, env = "CERIALIZER_TOKEN", value_name = "TOKEN", hide_env_values = true)]
     pub token: Option<String>,
+    /// A second token, for GET and HEAD alone
+    #[arg(long, env = "CERIALIZER_READ_TOKEN", value_name = "TOKEN", hide_env_values = true)]
+    pub read_token: Option<String>,
+    /// Origins of the web pages that may ask, or * for all
+    #[arg(long, env = "CERIALIZER_CORS_ORIGINS", value_name = "ORIGIN,..", value_delimiter = ',')]
+    pub cors_origins: Option<Vec<String>>,
     /// Password that the nodes ask for
     #[arg(long, env = "CERIALIZER_NODE_PASSWORD", value_name = "PASSWORD", hide_env_values = true)]
     pub node_password: Option<String>,
@@ -96,6 +102,8 @@ impl Settings {
             listen: self.listen.or(lower.listen),
             nodes: self.nodes.or(lower.nodes),
             token: self.token.or(lower.token),
+            read_token: self.read_token.or(lower.read_token),
+            cors_origins: self.cors_origins.or(lower.cors_origins),
             node_password: self.node_password.or(lower.node_password),
             body_bytes_max: self.body_bytes_max.or(lower.body_bytes_max),
             connections_max: self.connections_max.or(lower.connections_max),

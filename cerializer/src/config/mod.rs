@@ -30,6 +30,10 @@ pub struct Config {
     /// What `Authorization: Bearer` must carry. Default none, which only an address on this
     /// machine may have.
     pub token: Option<String>,
+    /// A second token, for GET and HEAD alone. Default none.
+    pub read_token: Option<String>,
+    /// Origins of the web pages that may ask, as browsers send them, or `*`. Default none.
+    pub cors_origins: Vec<String>,
     /// What the nodes' `--requirepass` says. Default none.
     pub node_password: Option<String>,
     /// Bytes of a value at most, 1 KiB to 64 MiB (`limits::VALUE_BYTES_MAX`). Default 64 MiB.

@@ -15,7 +15,11 @@ impl Config {
             // Writing to a String cannot fail.
             writeln!(text, "{key} = {value}").unwrap_or_default();
         }
-        for (key, secret) in [("token", &self.token), ("node-password", &self.node_password)] {
+        for (key, secret) in [
+            ("token", &self.token),
+            ("read-token", &self.read_token),
+            ("node-password", &self.node_password),
+        ] {
             if secret.is_some() {
                 writeln!(text, "# {key} is set, and not shown").unwrap_or_default();
             }
@@ -29,6 +33,7 @@ impl Config {
         vec![
             ("listen", text(&self.listen)),
             ("nodes", Value::Array(self.nodes.iter().cloned().map(Value::String).collect())),
+            ("cors-origins", self.cors_origins.clone().into()),
             ("body-bytes-max", text(&ByteCount(self.body_bytes_max))),
             ("connections-max", number(self.connections_max.into())),
             ("requests-max", number(self.requests_max.into())),

@@ -48,6 +48,10 @@ fn what_is_out_of_range_is_named_with_its_flag() {
         ("--body-bytes-max 65m", "--body-bytes-max"),
         ("--connections-max 0", "--connections-max 0"),
         ("--idle-timeout 0", "--idle-timeout 0"),
+        ("--cors-origins app.example", "such as https://app.example"),
+        ("--cors-origins *", "set --token too"),
+        ("--read-token r", "set --token too"),
+        ("--read-token r --token r", "another one"),
         ("--drain 3601", "--drain 3601"),
         ("--node-timeout 5", "--node-timeout 5"),
     ] {
@@ -98,7 +102,7 @@ fn what_is_printed_gives_the_same_configuration_without_secrets() {
     let again = Config::load(flags(&format!("--config {} --token hush", file.display())));
     std::fs::remove_file(&file).unwrap();
     assert_eq!(again, Ok(config));
-    let secrets = ["token", "node-password"];
+    let secrets = ["token", "read-token", "node-password"];
     for word in words::<Settings>().iter().filter(|word| !secrets.contains(&word.as_str())) {
         assert!(printed.contains(&format!("{word} = ")), "{word}");
     }

@@ -10,6 +10,7 @@ use piccolo_schema::limits::{HELLO_BYTES_MAX, VALUE_BYTES_MAX};
 use super::Config;
 use super::error::ConfigError;
 use super::flags::Settings;
+use crate::http::cors;
 
 /// Seconds that any time limit may be at most: longer is a typing error.
 const SECONDS_MAX: u64 = 3600;
@@ -40,7 +41,12 @@ impl Config {
         if listen.port() == 0 {
             return Err(ConfigError::NoPort { address: listen });
         }
-        let token = token(settings.token)?;
+        let read_token = token("read-token", settings.read_token)?;
+        let token = token("token", settings.token)?;
+        if read_token.is_some() && (token.is_none() || token == read_token) {
+            return Err(ConfigError::ReadTokenAlone);
+        }
+        let cors_origins = origins(settings.cors_origins.unwrap_or_default(), token.is_some())?;
         if !listen.ip().is_loopback() && token.is_none() {
             return Err(ConfigError::Open { address: listen });
         }
@@ -60,6 +66,8 @@ impl Config {
             listen,
             nodes: nodes(settings.nodes)?,
             token,
+            read_token,
+            cors_origins,
             node_password: password(settings.node_password)?,
             body_bytes_max: bytes,
             connections_max: connections,
@@ -76,7 +84,16 @@ impl Config {
     }
 }
 
-fn token(given: Option<String>) -> Result<Option<String>, ConfigError> {
+fn origins(given: Vec<String>, has_token: bool) -> Result<Vec<String>, ConfigError> {
+    let checked = |given: String| match cors::origin(&given) {
+        Some(origin) if origin == cors::ANY && !has_token => Err(ConfigError::AnyOrigin),
+        Some(origin) => Ok(origin),
+        None => Err(ConfigError::BadOrigin { given }),
+    };
+    given.into_iter().filter(|given| !given.trim().is_empty()).map(checked).collect()
+}
+
+fn token(flag: &'static str, given: Option<String>) -> Result<Option<String>, ConfigError> {
     let fits = |text: &String| {
         (1..=TOKEN_BYTES_MAX).contains(&text.len())
             && text.bytes().all(|byte| byte.is_ascii_graphic())
@@ -84,7 +101,7 @@ fn token(given: Option<String>) -> Result<Option<String>, ConfigError> {
     if given.as_ref().is_none_or(fits) {
         Ok(given)
     } else {
-        Err(ConfigError::BadToken { bytes_max: TOKEN_BYTES_MAX })
+        Err(ConfigError::BadToken { flag, bytes_max: TOKEN_BYTES_MAX })
     }
 }
 

@@ -96,7 +96,8 @@ pub(super) fn refused(answer: Answer) -> Problem {
                 Reason::OutOfMemory => Kind::OutOfMemory,
                 Reason::NotServed | Reason::Leaving => Kind::NotServed,
                 Reason::Busy => Kind::Busy,
-                Reason::WrongType | Reason::Unauthorised => Kind::BadGateway,
+                Reason::WrongType => Kind::WrongType,
+                Reason::Unauthorised => Kind::BadGateway,
             };
             Problem::new(kind, detail)
         }
@@ -219,7 +220,7 @@ mod tests {
             (Reason::Leaving, 503),
             (Reason::Busy, 503),
             (Reason::Unauthorised, 502),
-            (Reason::WrongType, 502),
+            (Reason::WrongType, 409),
         ] {
             let problem = refused(Answer::Refused { reason, detail: String::new() });
             assert_eq!(problem.kind.parts().1.as_u16(), status, "{reason:?}");

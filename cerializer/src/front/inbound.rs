@@ -22,6 +22,11 @@ impl Inbound {
         watch.unread.set(!body.is_end_stream());
         Self { body, watch }
     }
+
+    /// What is known of its connection.
+    pub(super) fn watch(&self) -> Rc<Watch> {
+        Rc::clone(&self.watch)
+    }
 }
 
 impl Body for Inbound {

@@ -21,7 +21,7 @@ const BUCKETS: [f64; 16] = [
 ];
 
 /// Methods that have a label of their own; the rest is `other`.
-const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "DELETE", "other"];
+const METHODS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "OPTIONS", "other"];
 
 /// The counters.
 #[derive(Debug)]

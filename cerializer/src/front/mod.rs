@@ -5,8 +5,15 @@
 //! * [`service`]: which request gets which answer.
 //! * [`metrics`]: what is counted.
 
+mod access;
+mod batch;
 mod body;
+mod budget;
+mod commands;
 mod descriptors;
+mod download;
+mod export;
+mod import;
 mod inbound;
 pub mod listener;
 pub mod metrics;
@@ -16,4 +23,5 @@ pub mod service;
 mod show;
 pub mod watch;
 mod watched;
+mod wave;
 mod write;

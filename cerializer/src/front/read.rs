@@ -1,11 +1,8 @@
 //! GET and HEAD of a key.
 
-use std::io;
-use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hyper::{Method, Request};
 use piccolo_schema::kv::{GetKind, Op};
 use tokio::sync::OwnedSemaphorePermit;
@@ -15,17 +12,18 @@ use super::representation::Representation;
 use super::service::Service;
 use crate::http::condition::Conditions;
 use crate::http::problem::{Kind, Problem};
-use crate::http::reply::{Body, Pieces, Reply};
+use crate::http::range::Wanted;
+use crate::http::reply::{Body, Reply};
 use crate::http::{accept, envelope, query, route};
-use crate::upstream::answer::{Answer, Entry, Failure};
-use crate::upstream::node::Node;
-use crate::upstream::stream::Stream;
+use crate::resp::{self, Commands, Token};
+use crate::upstream::answer::{Answer, Entry};
 
 /// What a request reads.
 struct Reading {
     key: Bytes,
     conditions: Conditions,
     json: bool,
+    range: Option<Wanted>,
 }
 
 impl Reading {
@@ -36,7 +34,16 @@ impl Reading {
         let [] = query::parse(request.uri().query(), []).map_err(|error| bad(&error))?;
         let conditions = Conditions::of(request.headers())
             .map_err(|(name, error)| bad(&format!("{name}: {error}")))?;
-        Ok(Self { key, conditions, json: accept::wants_json(request.headers()) })
+        let json = accept::wants_json(request.headers());
+        let range =
+            Wanted::of(request.headers()).filter(|_| !json && request.method() == Method::GET);
+        Ok(Self { key, conditions, json, range })
+    }
+
+    /// The bytes of `entry` that are asked for, unless it is given whole.
+    fn part(&self, entry: &Entry) -> Result<Option<Range<u64>>, Problem> {
+        let Some(range) = &self.range else { return Ok(None) };
+        range.part(entry.version, entry.value_bytes.into())
     }
 
     /// How `entry` is given out; an answer instead, if the client has that already.
@@ -64,54 +71,68 @@ impl Service {
         // How long JSON is shows once it is written.
         let length_alone = request.method() == Method::HEAD && !asked.json;
         let kind = if length_alone { GetKind::Head } else { GetKind::UpTo(SMALL_BYTES_MAX as u32) };
-        let entry = match self.cluster.call(&asked.key, Op::Get(kind)).await {
-            Ok(Answer::Entry(entry)) => entry,
-            Ok(other) => return Err(refused(other)),
-            Err(failure) => return Err(no_answer(&failure, false)),
-        };
+        let mut entry = self.entry(&asked.key, kind).await?;
         let representation = match asked.representation(&entry)? {
             Ok(representation) => representation,
             Err(reply) => return Ok(reply),
         };
-        match entry.value {
+        match (entry.value.take(), asked.part(&entry)?) {
             _ if length_alone => Ok(representation.without_value(&entry)),
-            Some(value) => self.given(&asked, &representation, &entry.meta, value, None).await,
-            None => self.read_long(&asked).await,
+            (Some(value), None) => self.given(&asked, &representation, &entry, value, None).await,
+            (Some(value), Some(part)) => {
+                let bytes = value.slice(part.start as usize..part.end as usize);
+                Ok(representation.partial(&entry, &part, Body::whole(bytes)))
+            }
+            (None, Some(part))
+                if let Some(bytes) = Box::pin(self.cut(&asked.key, &entry, &part)).await =>
+            {
+                Ok(representation.partial(&entry, &part, Body::whole(bytes)))
+            }
+            (None, _) => Box::pin(self.read_long(&asked)).await,
         }
     }
 
-    /// A value that was too long to come with others, on a connection of its own.
+    /// What is stored under `key`.
+    pub(super) async fn entry(&self, key: &[u8], kind: GetKind) -> Result<Entry, Problem> {
+        match self.cluster.call(key, Op::Get(kind)).await {
+            Ok(Answer::Entry(entry)) => Ok(entry),
+            Ok(other) => Err(refused(other)),
+            Err(failure) => Err(no_answer(&failure, false)),
+        }
+    }
+
+    /// A short part of a long value, cut out by the node so that the rest need not travel. GETRANGE
+    /// tells no version: it has read that of `entry` if that is still there afterwards.
+    async fn cut(&self, key: &[u8], entry: &Entry, part: &Range<u64>) -> Option<Bytes> {
+        if part.end - part.start > WHOLE_BYTES_MAX {
+            return None;
+        }
+        let (first, last) = (part.start.to_string(), (part.end - 1).to_string());
+        let command = Commands::of(&[b"GETRANGE", key, first.as_bytes(), last.as_bytes()]);
+        let mut share = self.budget.share();
+        let reply = self.execute(key, &command, &mut share).await.ok()?;
+        let reply = share.holding(reply);
+        let Token::Bulk(bytes) = resp::tokens(&reply).next()? else { return None };
+        let after = self.entry(key, GetKind::Head).await.ok()?;
+        (after.version == entry.version).then(|| reply.slice_ref(bytes))
+    }
+
+    /// A value that was too long to come with others.
     async fn read_long(&self, asked: &Reading) -> Result<Reply, Problem> {
-        let failed = |failure: Failure| {
-            self.cluster.note(&failure);
-            no_answer(&failure, false)
-        };
-        let permit = self.room().await?;
-        let (node, mut stream) = self.cluster.stream(&asked.key).await.map_err(failed)?;
-        let answer = tokio::time::timeout(self.node_timeout, stream.get(&asked.key)).await;
-        let mut entry = match answer.unwrap_or(Err(Failure::Timeout)).map_err(failed)? {
-            Answer::Entry(entry) => entry,
-            other => return Err(refused(other)),
-        };
-        // It may be another one by now than the one that was found too long.
+        let (entry, mut download) = self.download(&asked.key).await?;
         let representation = match asked.representation(&entry)? {
             Ok(representation) => representation,
             Err(reply) => return Ok(reply),
         };
-        let (value, permit) = if let Some(value) = entry.value.take() {
-            node.put_back(stream);
-            (value, Some(permit))
-        } else {
-            let mut download = Download { from: Some((node, stream)), permit: Some(permit) };
-            if !asked.json {
-                return Ok(representation.reply(&entry.meta, Body::pieces(download)));
-            }
-            let value = tokio::time::timeout(self.body_timeout, download.whole()).await;
-            let value = value.map_err(|_| failed(Failure::Timeout))?;
-            let value = value.map_err(|error| Problem::new(Kind::NoNode, error))?;
-            (value, download.permit.take())
+        if asked.json {
+            let value = download.whole(self.body_timeout).await?;
+            return self.given(asked, &representation, &entry, value, Some(download.permit)).await;
+        }
+        let Some(part) = asked.part(&entry)? else {
+            return Ok(representation.reply(&entry.meta, Body::pieces(download)));
         };
-        self.given(asked, &representation, &entry.meta, value, permit).await
+        download.wanted = part.clone();
+        Ok(representation.partial(&entry, &part, Body::pieces(download)))
     }
 
     /// The answer with a value that is here. JSON that is long waits for room, unless it has some,
@@ -120,71 +141,25 @@ impl Service {
         &self,
         asked: &Reading,
         representation: &Representation,
-        meta: &[u8],
+        entry: &Entry,
         value: Bytes,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, Problem> {
+        let meta = &entry.meta;
         if !asked.json {
             return Ok(representation.reply(meta, Body::whole(value)));
         }
         let permit = match permit {
-            None if envelope::bytes_max(&asked.key, &value) as u64 > SMALL_BYTES_MAX => {
+            None if envelope::bytes_max(&asked.key, &value, meta) as u64 > SMALL_BYTES_MAX => {
                 Some(self.room().await?)
             }
             permit => permit,
         };
-        let text = representation.json(&asked.key, &value);
+        let text = representation.json(&asked.key, entry, &value);
         let text = match permit {
             Some(permit) => held(text, permit),
             None => Bytes::from(text),
         };
         Ok(representation.reply(meta, Body::whole(text)))
-    }
-}
-
-/// A value on its way from a node to a client.
-#[derive(Debug)]
-struct Download {
-    /// Not there once the value is through.
-    from: Option<(Rc<Node>, Stream)>,
-    permit: Option<OwnedSemaphorePermit>,
-}
-
-impl Download {
-    /// All of it.
-    async fn whole(&mut self) -> io::Result<Bytes> {
-        let mut all = BytesMut::with_capacity(self.bytes_left() as usize);
-        while let Some(piece) = std::future::poll_fn(|cx| Pin::new(&mut *self).poll_piece(cx)).await
-        {
-            all.extend_from_slice(&piece?);
-        }
-        Ok(all.freeze())
-    }
-}
-
-impl Pieces for Download {
-    fn poll_piece(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Bytes>>> {
-        let Some((_, stream)) = &mut self.from else { return Poll::Ready(None) };
-        let piece = match stream.poll_piece(cx) {
-            Poll::Pending => return Poll::Pending,
-            Poll::Ready(piece) => piece,
-        };
-        let through = stream.left() == 0;
-        if through && let Some((node, stream)) = self.from.take() {
-            node.put_back(stream);
-        }
-        Poll::Ready(piece.map(|piece| {
-            piece.map_err(|failure| {
-                log::warn!("a value broke off: {failure}");
-                io::Error::other(failure)
-            })
-        }))
-    }
-
-    fn bytes_left(&self) -> u64 {
-        self.from.as_ref().map_or(0, |(_, stream)| stream.left())
     }
 }

@@ -1,20 +1,34 @@
 //! An entry as HTTP gives it out: the value as it is, or JSON. GET, HEAD and 304 say the same of
 //! it, since all of them say it here.
 
+use std::ops::Range;
+
 use hyper::header::{
-    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG,
-    HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName, HeaderValue, VARY,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::{Response, StatusCode};
 
 use crate::clock::wall_ms;
+use crate::http::envelope::{self, Facts};
+use crate::http::meta;
 use crate::http::reply::{self, Body, Reply};
 use crate::http::tag::{Form, Tag};
-use crate::http::{envelope, meta};
 use crate::upstream::answer::Entry;
 
 /// Milliseconds until the entry expires; not there if it does not.
 const TTL: HeaderName = HeaderName::from_static("piccolo-ttl-ms");
+
+/// Headers that an answer with a value has room for from the start.
+const HEADERS: usize = 8;
+
+/// What JSON tells of `entry` at this moment.
+pub(super) fn facts(entry: &Entry) -> Facts<'_> {
+    let expires_at_ms = (entry.expires_at_ms != 0).then_some(entry.expires_at_ms);
+    let ttl_ms = expires_at_ms.map(|at| at.saturating_sub(wall_ms()));
+    Facts { version: entry.version, ttl_ms, expires_at_ms, meta: &entry.meta }
+}
 
 /// One way of giving out one version of a value, at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,9 +42,7 @@ pub(super) struct Representation {
 impl Representation {
     /// `entry` as it is, or in JSON.
     pub(super) fn of(entry: &Entry, json: bool) -> Self {
-        let expires = entry.expires_at_ms != 0;
-        let ttl = expires.then(|| entry.expires_at_ms.saturating_sub(wall_ms()));
-        Self { version: entry.version, ttl, json }
+        Self { version: entry.version, ttl: facts(entry).ttl_ms, json }
     }
 
     /// Its tag. JSON tells the time to live, and is another one when that is.
@@ -40,13 +52,14 @@ impl Representation {
     }
 
     /// The value in JSON.
-    pub(super) fn json(&self, key: &[u8], value: &[u8]) -> Vec<u8> {
-        envelope::write(key, value, self.version, self.ttl)
+    pub(super) fn json(&self, key: &[u8], entry: &Entry, value: &[u8]) -> Vec<u8> {
+        envelope::write(key, value, &Facts { ttl_ms: self.ttl, ..facts(entry) })
     }
 
     /// The answer with `body`, which is in this representation already.
     pub(super) fn reply(&self, meta: &[u8], body: Body) -> Reply {
         let mut reply = Response::new(body);
+        reply.headers_mut().reserve(HEADERS);
         self.cached(&mut reply);
         let headers = reply.headers_mut();
         if let Some(ttl) = self.ttl {
@@ -58,6 +71,7 @@ impl Representation {
         }
         let (kind, encoding) = meta::headers(meta);
         headers.insert(CONTENT_TYPE, kind);
+        headers.insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
         if let Some(encoding) = encoding {
             headers.insert(CONTENT_ENCODING, encoding);
         }
@@ -65,6 +79,15 @@ impl Representation {
         // that somebody stored shall not reach the other keys.
         headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
         headers.insert(CONTENT_SECURITY_POLICY, const { HeaderValue::from_static("sandbox") });
+        reply
+    }
+
+    /// The answer with `body`, which is that `part` of the value.
+    pub(super) fn partial(&self, entry: &Entry, part: &Range<u64>, body: Body) -> Reply {
+        let mut reply = self.reply(&entry.meta, body);
+        *reply.status_mut() = StatusCode::PARTIAL_CONTENT;
+        let place = format!("bytes {}-{}/{}", part.start, part.end - 1, entry.value_bytes);
+        reply.headers_mut().extend(HeaderValue::try_from(place).map(|at| (CONTENT_RANGE, at)));
         reply
     }
 

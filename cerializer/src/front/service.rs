@@ -5,9 +5,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use hyper::body::Body as _;
 use hyper::{Method, Request, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::access::Access;
+use super::body::piece;
+use super::budget::Budget;
 use super::inbound::Inbound;
 use super::metrics::Metrics;
 use super::watch::Watches;
@@ -16,8 +21,15 @@ use crate::config::Config;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
 use crate::http::route::Route;
-use crate::http::{bearer, head, host, query};
+use crate::http::upstash::Shape;
+use crate::http::{cors, head, host, openapi, query};
 use crate::upstream::cluster::Cluster;
+
+/// Imports and exports at once at most: each may hold a wave.
+const BULKS_MAX: usize = 16;
+
+/// What a wave weighs at most: with the longest values that share a frame, its answers are 8 MiB.
+const WAVE_WEIGHT_MAX: usize = 128;
 
 /// What requests are answered with.
 #[derive(Debug)]
@@ -26,8 +38,13 @@ pub struct Service {
     pub(super) body_bytes_max: u64,
     pub(super) body_timeout: Duration,
     pub(super) node_timeout: Duration,
+    pub(super) budget: Budget,
+    /// The weight of all waves under way: half of what a connection holds, the rest is for others.
+    pub(super) waves: Semaphore,
+    pub(super) wave_weight_max: usize,
+    bulks: Arc<Semaphore>,
     watches: Rc<Watches>,
-    token: Option<String>,
+    access: Access,
     metrics: Metrics,
     bodies: Arc<Semaphore>,
     stopping: Cell<bool>,
@@ -44,13 +61,18 @@ impl Service {
         cluster: Rc<Cluster>,
         watches: Rc<Watches>,
     ) -> prometheus::Result<Rc<Self>> {
+        let waves_weight = config.requests_max.div_ceil(2) as usize;
         Ok(Rc::new(Self {
             cluster,
             body_bytes_max: config.body_bytes_max,
             body_timeout: config.body_timeout,
             node_timeout: config.node_timeout,
+            budget: Budget::new(),
+            waves: Semaphore::new(waves_weight),
+            wave_weight_max: WAVE_WEIGHT_MAX.min(waves_weight),
+            bulks: Arc::new(Semaphore::new(BULKS_MAX)),
             watches,
-            token: config.token.clone(),
+            access: Access::of(config),
             metrics: Metrics::new()?,
             bodies: Arc::new(Semaphore::new(config.bodies_max as usize)),
             stopping: Cell::new(false),
@@ -63,55 +85,65 @@ impl Service {
     }
 
     /// Answers one request.
-    pub async fn answer(&self, request: Request<Inbound>) -> Reply {
+    pub async fn answer(self: &Rc<Self>, request: Request<Inbound>) -> Reply {
         let began = stopwatch();
         let _under_way = self.metrics.begin();
         let route = Route::of(request.uri().path());
         let method = request.method().clone();
-        let reply = match self.decide(route, request).await {
+        let origin = self.access.origins.allowed(&request);
+        let mut reply = match self.decide(route, request).await {
             Ok(reply) => reply,
+            Err(problem) if route.takes_commands() => problem.with_error().reply(),
             Err(problem) => problem.reply(),
         };
+        self.access.origins.grant(origin, &mut reply);
         let took = stopwatch().saturating_sub(began);
         self.metrics.count(&method, route, reply.status(), took);
         reply
     }
 
-    async fn decide(&self, route: Route, request: Request<Inbound>) -> Result<Reply, Problem> {
+    /// What is large is boxed: every request moves as much memory as the largest branch takes.
+    async fn decide(
+        self: &Rc<Self>,
+        route: Route,
+        request: Request<Inbound>,
+    ) -> Result<Reply, Problem> {
         head::check(&request)?;
-        self.admit(route, &request)?;
+        if cors::is_preflight(&request) {
+            self.access.origins.check(&request)?;
+            return Ok(cors::permission(&request, route.allow()));
+        }
+        if !route.is_open(request.method()) {
+            self.access.admit(&request)?;
+        }
         let method = request.method().clone();
         match (route, method) {
             (Route::None, _) => {
-                let detail =
-                    format!("no such path: {}", query::shown(request.uri().path().as_bytes()));
+                let path = query::shown(request.uri().path().as_bytes());
+                let detail = format!("no such path: {path}; /docs lists them");
                 Err(Problem::new(Kind::NoSuchPath, detail))
             }
             (Route::Kv, Method::GET | Method::HEAD) => self.read(&request).await,
             (Route::Kv, Method::PUT) => self.put(request).await,
             (Route::Kv, Method::DELETE) => self.delete(&request).await,
+            (route, Method::POST) => Box::pin(self.post(route, request)).await,
+            (Route::Bulk, Method::GET | Method::HEAD) => Box::pin(self.export(&request)).await,
             (Route::Discovery, Method::GET | Method::HEAD) => Ok(discovery(&request)),
             (route, Method::GET | Method::HEAD) => self.show(route, request.uri().query()).await,
             (route, _) => Err(Problem::method_not_allowed(route.allow())),
         }
     }
 
-    /// Lets in who carries the token; without one, who does not come from a page in a browser.
-    fn admit<B>(&self, route: Route, request: &Request<B>) -> Result<(), Problem> {
-        if route.is_open() {
-            return Ok(());
+    async fn post(&self, route: Route, request: Request<Inbound>) -> Result<Reply, Problem> {
+        match route {
+            Route::Kv => self.operate(request).await,
+            Route::Batch => self.batch(request).await,
+            Route::Bulk => self.import(request).await,
+            Route::Root => self.commands(Shape::Single, request).await,
+            Route::Pipeline => self.commands(Shape::Pipeline, request).await,
+            Route::Transaction => self.commands(Shape::Transaction, request).await,
+            _ => Err(Problem::method_not_allowed(route.allow())),
         }
-        if let Some(token) = &self.token {
-            if bearer::carries(request.headers(), token) {
-                return Ok(());
-            }
-            return Err(Problem::new(Kind::Unauthorised, "send Authorization: Bearer TOKEN"));
-        }
-        if host::of(request).is_none_or(host::is_literal) {
-            return Ok(());
-        }
-        let detail = "without --token this answers under an IP address or localhost only";
-        Err(Problem::new(Kind::Forbidden, detail))
     }
 
     /// What only looks.
@@ -124,12 +156,36 @@ impl Service {
                 Ok(whole(StatusCode::OK, "text/plain; version=0.0.4", text))
             }
             Route::Live => Ok(whole(StatusCode::OK, "application/json", "{\"live\":true}\n")),
-            _ if self.stopping.get() => Err(Problem::new(Kind::Busy, "stopping")),
-            _ if self.cluster.is_ready() => {
+            Route::OpenApi => Ok(openapi::document()),
+            Route::Docs | Route::Root => Ok(openapi::page()),
+            Route::Ready if self.stopping.get() => Err(Problem::new(Kind::Busy, "stopping")),
+            Route::Ready if self.cluster.is_ready() => {
                 Ok(whole(StatusCode::OK, "application/json", "{\"ready\":true}\n"))
             }
-            _ => Err(Problem::new(Kind::NoNode, "no node answers: see --nodes, and the log")),
+            Route::Ready => {
+                Err(Problem::new(Kind::NoNode, "no node answers: see --nodes, and the log"))
+            }
+            _ => Err(Problem::method_not_allowed(route.allow())),
         }
+    }
+
+    /// All of a body that has to be read before anything is done.
+    pub(super) async fn document(&self, body: &mut Inbound, max: usize) -> Result<Bytes, Problem> {
+        let (mut text, mut share) = (Vec::new(), self.budget.share());
+        while body.size_hint().lower().saturating_add(text.len() as u64) <= max as u64 {
+            let Some(piece) = piece(body, self.body_timeout).await? else {
+                return Ok(share.holding(text));
+            };
+            share.cover(text.len() + piece.len())?;
+            text.extend_from_slice(&piece);
+        }
+        Err(Problem::new(Kind::BodyTooLarge, format!("this body has at most {max} bytes")))
+    }
+
+    /// Room for one more import or export.
+    pub(super) fn bulk_turn(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let busy = |_| Problem::new(Kind::Busy, format!("{BULKS_MAX} imports and exports run"));
+        Arc::clone(&self.bulks).try_acquire_owned().map_err(busy)
     }
 
     /// Waits for room for one more body.

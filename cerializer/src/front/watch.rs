@@ -171,6 +171,13 @@ impl Watch {
         self.moved.set(self.clock.millis());
     }
 
+    /// An answer in pieces has got on, though it may have nothing to show for it.
+    pub fn has_worked(&self) {
+        if !self.blocked.get() {
+            self.moved.set(self.clock.millis());
+        }
+    }
+
     /// The client does not take what waits to be written.
     pub fn is_blocked(&self) {
         self.blocked.set(true);

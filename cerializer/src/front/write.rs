@@ -11,10 +11,12 @@ use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, collect, no_answer, piece, r
 use super::inbound::Inbound;
 use super::service::Service;
 use crate::http::condition::{Conditions, unchanged};
+use crate::http::long_value::LongValue;
+use crate::http::operation::{Put, expiry};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query::{self, BadQuery};
 use crate::http::reply::{self, Reply};
-use crate::http::{meta, route, tag, ttl};
+use crate::http::{meta, route, tag};
 use crate::upstream::answer::{Answer, Failure};
 use crate::upstream::stream::Stream;
 
@@ -37,37 +39,21 @@ impl Writing {
     }
 }
 
-/// A value with what is kept beside it.
-struct Put {
-    expiry: Expiry,
-    meta: Bytes,
-}
-
-impl Put {
-    fn of<B>(request: &Request<B>) -> Result<Self, Problem> {
-        let bad = |error: &dyn ToString| Problem::new(Kind::BadRequest, error.to_string());
-        let [ttl] = query::parse(request.uri().query(), ["ttl"]).map_err(|error| bad(&error))?;
-        let expiry = match ttl.as_deref() {
-            None => Expiry::Never,
-            Some(b"keep") => Expiry::Keep,
-            Some(text) => match ttl::parse(text) {
-                Ok(ms) => Expiry::InMs(ms),
-                Err(error) => return Err(bad(&format!("ttl={:?}: {error}", query::shown(text)))),
-            },
-        };
-        let meta = meta::of(request.headers()).map_err(|error| bad(&error))?;
-        Ok(Self { expiry, meta })
-    }
-
-    fn set<'a>(&'a self, value: Value<'a>, condition: Condition) -> Set<'a> {
-        Set { value, condition, expiry: self.expiry, meta: &self.meta }
-    }
+/// What `request` wants kept beside its value.
+fn put_of<B>(request: &Request<B>) -> Result<Put, Problem> {
+    let [ttl] = query::parse(request.uri().query(), ["ttl"]).map_err(Problem::bad_request)?;
+    let expiry = match ttl.as_deref() {
+        None => Expiry::Never,
+        Some(b"keep") => Expiry::Keep,
+        Some(text) => expiry(text)?,
+    };
+    Ok(Put { expiry, meta: meta::of(request.headers()).map_err(Problem::bad_request)? })
 }
 
 impl Service {
     pub(super) async fn put(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
         let asked = Writing::of(&request)?;
-        let put = Put::of(&request)?;
+        let put = put_of(&request)?;
         let mut body = request.into_body();
         let length = body.size_hint().exact();
         if let Some(bytes) = length.filter(|bytes| *bytes > self.body_bytes_max) {
@@ -76,7 +62,8 @@ impl Service {
             return Err(Problem::new(Kind::BodyTooLarge, detail));
         }
         if let Some(bytes) = length.filter(|bytes| *bytes > SMALL_BYTES_MAX) {
-            return self.put_long(&asked, &put, bytes as u32, From::Client(body), None).await;
+            let from = Source::Client(body);
+            return Box::pin(self.put_long(&asked, &put, bytes as u32, from, None)).await;
         }
         let whole_max = WHOLE_BYTES_MAX.min(self.body_bytes_max);
         let collected = collect(&mut body, whole_max, self.body_timeout, self.room()).await?;
@@ -85,8 +72,8 @@ impl Service {
             return Err(Problem::new(Kind::LengthRequired, detail));
         };
         if value.len() as u64 > SMALL_BYTES_MAX {
-            let bytes = value.len() as u32;
-            return self.put_long(&asked, &put, bytes, From::Memory(value), permit).await;
+            let (bytes, from) = (value.len() as u32, Source::Memory(value));
+            return Box::pin(self.put_long(&asked, &put, bytes, from, permit)).await;
         }
         let write = |condition| Op::Set(put.set(Value::Here(&value), condition));
         Self::written(self.change(&asked, write).await?)
@@ -136,7 +123,7 @@ impl Service {
         Err(Problem::new(Kind::Busy, "the key changes all the time"))
     }
 
-    async fn try_write(&self, key: &[u8], op: Op<'_>) -> Result<Answer, Problem> {
+    pub(super) async fn try_write(&self, key: &[u8], op: Op<'_>) -> Result<Answer, Problem> {
         self.cluster.call(key, op).await.map_err(|failure| no_answer(&failure, true))
     }
 
@@ -162,19 +149,15 @@ impl Service {
         Ok(reply)
     }
 
-    /// Copies a long value to the node in pieces, on a connection of its own.
+    /// Writes a long value under the conditions asked for.
     async fn put_long(
         &self,
         asked: &Writing,
         put: &Put,
         bytes: u32,
-        mut from: From,
+        from: Source<'_>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, Problem> {
-        let failed = |failure: Failure| {
-            self.cluster.note(&failure);
-            no_answer(&failure, true)
-        };
         let condition = match asked.conditions.single() {
             Some(condition) => condition,
             None => self.look(asked).await?.map_err(Problem::version_mismatch)?,
@@ -183,21 +166,7 @@ impl Service {
             Some(permit) => permit,
             None => self.room().await?,
         };
-        let (node, mut stream) = self.cluster.stream(&asked.key).await.map_err(failed)?;
-        let set = put.set(Value::Behind(bytes), condition);
-        stream.begin(&asked.key, set, bytes).await.map_err(failed)?;
-        if let Err(failure) = self.copy(&mut from, &mut stream).await? {
-            // A node that refuses says so before it closes.
-            let said = tokio::time::timeout(self.node_timeout, stream.finish()).await;
-            return match said {
-                Ok(Ok(answer)) => Err(refused(answer)),
-                _ => Err(failed(failure)),
-            };
-        }
-        let answer = tokio::time::timeout(self.node_timeout, stream.finish()).await;
-        let answer = answer.unwrap_or(Err(Failure::Timeout)).map_err(failed)?;
-        node.put_back(stream);
-        match answer {
+        match self.upload(&asked.key, put.set(Value::Behind(bytes), condition), from).await? {
             // The body is gone, so that this cannot look again.
             Answer::Unmet(current)
                 if asked.conditions.match_holds(current)
@@ -209,16 +178,44 @@ impl Service {
         }
     }
 
+    /// Copies a long value to the node in pieces, on a connection of its own.
+    pub(super) async fn upload(
+        &self,
+        key: &[u8],
+        set: Set<'_>,
+        mut from: Source<'_>,
+    ) -> Result<Answer, Problem> {
+        let failed = |failure: Failure| {
+            self.cluster.note(&failure);
+            no_answer(&failure, true)
+        };
+        let (node, mut stream) = self.cluster.stream(key).await.map_err(failed)?;
+        stream.begin(key, set, set.value.bytes() as u32).await.map_err(failed)?;
+        if let Err(failure) = self.copy(&mut from, &mut stream).await? {
+            // A node that refuses says so before it closes.
+            let said = tokio::time::timeout(self.node_timeout, stream.finish()).await;
+            return match said {
+                Ok(Ok(answer)) => Err(refused(answer)),
+                _ => Err(failed(failure)),
+            };
+        }
+        let answer = tokio::time::timeout(self.node_timeout, stream.finish()).await;
+        let answer = answer.unwrap_or(Err(Failure::Timeout)).map_err(failed)?;
+        node.put_back(stream);
+        Ok(answer)
+    }
+
     /// Sends a body to its end. Outside: what is the client's fault; inside: the node's.
     async fn copy(
         &self,
-        from: &mut From,
+        from: &mut Source<'_>,
         stream: &mut Stream,
     ) -> Result<Result<(), Failure>, Problem> {
         loop {
             let next = match from {
-                From::Client(body) => piece(body, self.body_timeout).await?,
-                From::Memory(value) => {
+                Source::Client(body) => piece(body, self.body_timeout).await?,
+                Source::Json(value) => value.next().map(Bytes::from),
+                Source::Memory(value) => {
                     Some(std::mem::take(value)).filter(|value| !value.is_empty())
                 }
             };
@@ -233,7 +230,8 @@ impl Service {
 }
 
 /// Where a long body comes from.
-enum From {
+pub(super) enum Source<'a> {
     Client(Inbound),
     Memory(Bytes),
+    Json(Box<LongValue<'a>>),
 }

@@ -2,16 +2,19 @@
 
 use serde::Serialize;
 
-use super::{base64, tag};
+use super::{base64, meta, tag};
 
-/// A value with what belongs to it.
-#[derive(Debug, Serialize)]
-struct Envelope<'a> {
-    key: Text<'a>,
-    value: &'a str,
-    encoding: &'static str,
-    version: String,
-    ttl_ms: Option<u64>,
+/// What belongs to a value.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Facts<'a> {
+    /// Changes with every write.
+    pub version: u64,
+    /// How long it has to live, if it ends.
+    pub ttl_ms: Option<u64>,
+    /// When it ends, since 1970.
+    pub expires_at_ms: Option<u64>,
+    /// Its type: see [`meta`].
+    pub meta: &'a [u8],
 }
 
 /// Bytes as JSON has them: a string if they are UTF-8, else `{"base64": "..."}`.
@@ -37,22 +40,62 @@ impl<'a> Text<'a> {
     }
 }
 
-/// The envelope of one value: `{"key","value","encoding","version","ttl_ms"}`.
-pub fn write(key: &[u8], value: &[u8], version: u64, ttl_ms: Option<u64>) -> Vec<u8> {
-    let encoded;
-    let (value, encoding) = if let Ok(text) = std::str::from_utf8(value) {
-        (text, "utf-8")
-    } else {
-        encoded = base64::encode(value);
-        (encoded.as_str(), "base64")
-    };
-    let key = Text::of(key);
-    json(&Envelope { key, value, encoding, version: tag::text(version), ttl_ms })
+/// The envelope of one value, as a line.
+pub fn write(key: &[u8], value: &[u8], facts: &Facts<'_>) -> Vec<u8> {
+    let mut text = vec![b'{'];
+    append_fields(key, value, facts, &mut text);
+    text.extend_from_slice(b"}\n");
+    text
 }
 
-/// Bytes that [`write()`] makes of a key and a value at most.
-pub fn bytes_max(key: &[u8], value: &[u8]) -> usize {
-    text_bytes(key) + text_bytes(value) + AROUND_BYTES
+/// Adds an envelope without its braces.
+pub fn append_fields(key: &[u8], value: &[u8], facts: &Facts<'_>, to: &mut Vec<u8>) {
+    field(r#""key":"#, &Text::of(key), to);
+    let value = Text::of(value);
+    let (value, encoding) = match &value {
+        Text::Plain(text) => (*text, "utf-8"),
+        Text::Bytes { base64 } => (base64.as_str(), "base64"),
+    };
+    field(r#","value":"#, &value, to);
+    append_facts(encoding, facts, to);
+}
+
+/// What stands before and behind the base64 of a value, in the line of its envelope.
+pub fn around_base64(key: &[u8], facts: &Facts<'_>) -> (Vec<u8>, Vec<u8>) {
+    let (mut before, mut behind) = (Vec::new(), vec![b'"']);
+    field(r#"{"key":"#, &Text::of(key), &mut before);
+    before.extend_from_slice(br#","value":""#);
+    append_facts("base64", facts, &mut behind);
+    behind.extend_from_slice(b"}\n");
+    (before, behind)
+}
+
+fn append_facts(encoding: &str, facts: &Facts<'_>, to: &mut Vec<u8>) {
+    field(r#","encoding":"#, &encoding, to);
+    to.extend_from_slice(br#","version":"#);
+    to.extend_from_slice(&tag::quoted(facts.version));
+    field(r#","ttl_ms":"#, &facts.ttl_ms, to);
+    if let Some(at) = facts.expires_at_ms {
+        field(r#","expires_at_ms":"#, &at, to);
+    }
+    let (kind, encoding) = meta::split(facts.meta);
+    if !kind.is_empty() {
+        field(r#","content_type":"#, &Text::of(kind), to);
+    }
+    if let Some(encoding) = encoding {
+        field(r#","content_encoding":"#, &Text::of(encoding), to);
+    }
+}
+
+fn field(lead: &str, value: &impl Serialize, to: &mut Vec<u8>) {
+    to.extend_from_slice(lead.as_bytes());
+    append(value, to);
+}
+
+/// Bytes that [`write()`] makes of a key, a value and its metadata at most.
+pub fn bytes_max(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
+    let meta_bytes = if meta.is_empty() { 0 } else { 6 * meta.len() + AROUND_BYTES };
+    text_bytes(key) + text_bytes(value) + meta_bytes + AROUND_BYTES
 }
 
 /// Bytes of a string of JSON, or of base64 if it is no text.
@@ -69,14 +112,20 @@ fn text_bytes(bytes: &[u8]) -> usize {
 }
 
 /// Bytes of names, numbers and marks around a key and a value, at most.
-const AROUND_BYTES: usize = 128;
+const AROUND_BYTES: usize = 160;
 
 /// `body` in JSON, with the line feed that people at a terminal like.
 pub fn json(body: &impl Serialize) -> Vec<u8> {
-    // Our own types of strings and numbers: there is nothing that JSON could not hold.
-    let mut text = serde_json::to_vec(body).unwrap_or_default();
+    let mut text = Vec::new();
+    append(body, &mut text);
     text.push(b'\n');
     text
+}
+
+/// Adds `value` in JSON.
+pub fn append(value: &impl Serialize, to: &mut Vec<u8>) {
+    // Our own types of strings and numbers: there is nothing that JSON could not hold.
+    serde_json::to_writer(to, value).unwrap_or_default();
 }
 
 #[cfg(test)]
@@ -84,10 +133,15 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    fn facts(version: u64, ttl_ms: Option<u64>) -> Facts<'static> {
+        Facts { version, ttl_ms, ..Facts::default() }
+    }
+
     #[test]
     fn text_stays_text_and_the_rest_is_base64() {
-        let text =
-            |key: &[u8], value: &[u8], ttl| String::from_utf8(write(key, value, 255, ttl)).unwrap();
+        let text = |key: &[u8], value: &[u8], ttl| {
+            String::from_utf8(write(key, value, &facts(255, ttl))).unwrap()
+        };
         assert_eq!(
             text(b"a/b", b"h\"i", Some(9)),
             "{\"key\":\"a/b\",\"value\":\"h\\\"i\",\"encoding\":\"utf-8\",\
@@ -103,15 +157,16 @@ mod tests {
     #[test]
     fn the_bound_on_bytes_knows_of_escapes() {
         let (key, value) = (&[b'"'; 100], [1; 1000]);
-        let bytes = write(key, &value, u64::MAX, Some(u64::MAX)).len();
-        assert!((bytes..bytes + 64).contains(&bytes_max(key, &value)), "{bytes}");
+        let longest = Facts { expires_at_ms: Some(u64::MAX), ..facts(u64::MAX, Some(u64::MAX)) };
+        let bytes = write(key, &value, &longest).len();
+        assert!((bytes..bytes + 64).contains(&bytes_max(key, &value, b"")), "{bytes}");
     }
 
     proptest! {
         #[test]
         fn any_value_gives_json_that_tells_it(key: Vec<u8>, value: Vec<u8>, version: u64) {
-            let text = write(&key, &value, version, None);
-            prop_assert!(text.len() <= bytes_max(&key, &value));
+            let text = write(&key, &value, &facts(version, None));
+            prop_assert!(text.len() <= bytes_max(&key, &value, b""));
             let read: serde_json::Value = serde_json::from_slice(&text).unwrap();
             let shown = read["value"].as_str().unwrap();
             if read["encoding"] == "utf-8" {

@@ -1,7 +1,7 @@
 //! What a request's head must not say, whatever it asks for: headers that change its meaning and
 //! would otherwise be passed over.
 
-use hyper::header::{CONTENT_RANGE, HOST, TRANSFER_ENCODING};
+use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, HOST, TRANSFER_ENCODING};
 use hyper::{Method, Request, Version};
 
 use super::host;
@@ -40,9 +40,16 @@ pub fn check<B>(request: &Request<B>) -> Result<(), Problem> {
         return Err(Problem::new(Kind::NotImplemented, detail));
     }
     // RFC 9110, 14.5.
-    if request.method() == Method::PUT && headers.contains_key(CONTENT_RANGE) {
-        let detail = "Content-Range: a value is replaced as a whole, so send all of it, without";
+    if matches!(*request.method(), Method::PUT | Method::POST)
+        && headers.contains_key(CONTENT_RANGE)
+    {
+        let detail = "Content-Range: a body is taken as a whole, so send all of it, without";
         return Err(Problem::new(Kind::BadRequest, detail));
+    }
+    // PUT keeps the coding with the value; what POST brings has to be read.
+    let is_coded = || headers.get_all(CONTENT_ENCODING).iter().any(|coding| coding != "identity");
+    if request.method() == Method::POST && is_coded() {
+        return Err(Problem::new(Kind::EncodedBody, "Content-Encoding: send the body unpacked"));
     }
     Ok(())
 }

@@ -28,12 +28,28 @@ pub struct BadMeta;
 pub fn of(headers: &HeaderMap) -> Result<Bytes, BadMeta> {
     let (kind, encoding) = (once(headers, CONTENT_TYPE)?, once(headers, CONTENT_ENCODING)?);
     let kind = kind.map(HeaderValue::as_bytes).filter(|kind| !is_unsaid(kind));
-    let mut meta = kind.unwrap_or_default().to_vec();
-    if let Some(encoding) = encoding.filter(|encoding| !encoding.is_empty()) {
-        meta.push(b'\n');
-        meta.extend_from_slice(encoding.as_bytes());
+    let encoding = encoding.map(HeaderValue::as_bytes).filter(|encoding| !encoding.is_empty());
+    join(kind.unwrap_or_default(), encoding)
+}
+
+/// The metadata for a type and an encoding.
+///
+/// # Errors
+///
+/// They are too long, or the type has two lines.
+pub fn join(kind: &[u8], encoding: Option<&[u8]>) -> Result<Bytes, BadMeta> {
+    let meta = encoding.map_or_else(|| kind.to_vec(), |encoding| [kind, encoding].join(&b'\n'));
+    if meta.len() > META_BYTES_MAX || kind.contains(&b'\n') {
+        Err(BadMeta)
+    } else {
+        Ok(meta.into())
     }
-    if meta.len() > META_BYTES_MAX { Err(BadMeta) } else { Ok(meta.into()) }
+}
+
+/// What [`join`] would make `meta` of, whoever wrote it.
+pub fn split(meta: &[u8]) -> (&[u8], Option<&[u8]>) {
+    let mut parts = meta.splitn(2, |&byte| byte == b'\n');
+    (parts.next().unwrap_or_default(), parts.next())
 }
 
 fn is_unsaid(kind: &[u8]) -> bool {

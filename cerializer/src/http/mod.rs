@@ -15,19 +15,35 @@
 //! * [`bearer`]: the token.
 //! * [`host`]: whose name a request uses.
 //! * [`head`]: what no request may say.
+//! * [`range`]: a part of a value.
+//! * [`cors`]: which web pages may ask.
+//! * [`json`]: JSON that clients send.
+//! * [`operation`]: one thing to do with one key.
+//! * [`item`]: operations in JSON.
+//! * [`long_value`]: a value in JSON that is decoded in pieces.
+//! * [`upstash`]: Redis commands in JSON.
+//! * [`openapi`]: the description of it all.
 
 pub mod accept;
 pub mod base64;
 pub mod bearer;
 pub mod condition;
+pub mod cors;
 pub mod envelope;
 pub mod head;
 pub mod host;
+pub mod item;
+pub mod json;
+pub mod long_value;
 pub mod meta;
+pub mod openapi;
+pub mod operation;
 pub mod percent;
 pub mod problem;
 pub mod query;
+pub mod range;
 pub mod reply;
 pub mod route;
 pub mod tag;
 pub mod ttl;
+pub mod upstash;

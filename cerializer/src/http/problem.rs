@@ -1,10 +1,10 @@
 //! What can go wrong, as `application/problem+json` (RFC 9457).
 
 use hyper::StatusCode;
-use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{ALLOW, CONTENT_RANGE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde::Serialize;
 
-use super::envelope::json;
+use super::envelope::{append, json};
 use super::reply::{self, Reply};
 use super::tag;
 
@@ -19,7 +19,7 @@ pub enum Kind {
     BadKey,
     /// The token is missing or another one.
     Unauthorised,
-    /// A page in a browser asks, from elsewhere.
+    /// A page in a browser asks from elsewhere, or the token only reads.
     Forbidden,
     /// No such path.
     NoSuchPath,
@@ -31,6 +31,8 @@ pub enum Kind {
     NotAcceptable,
     /// The body did not come.
     BodyTimeout,
+    /// A value that is no whole number, or a sum beyond 64 bits.
+    WrongType,
     /// A body of unstated length that is long.
     LengthRequired,
     /// The condition is not met.
@@ -39,6 +41,10 @@ pub enum Kind {
     BodyTooLarge,
     /// The path is too long.
     PathTooLong,
+    /// A body that would have to be unpacked.
+    EncodedBody,
+    /// A `Range` beyond the value.
+    OutOfRange,
     /// The head is too long, or has too many lines.
     HeadTooLarge,
     /// A header that would change what the request means, and is not understood.
@@ -61,7 +67,7 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 25] = [
         Self::BadRequest,
         Self::BadKey,
         Self::Unauthorised,
@@ -71,10 +77,13 @@ impl Kind {
         Self::MethodNotAllowed,
         Self::NotAcceptable,
         Self::BodyTimeout,
+        Self::WrongType,
         Self::LengthRequired,
         Self::VersionMismatch,
         Self::BodyTooLarge,
         Self::PathTooLong,
+        Self::EncodedBody,
+        Self::OutOfRange,
         Self::HeadTooLarge,
         Self::NotImplemented,
         Self::BadGateway,
@@ -98,10 +107,13 @@ impl Kind {
             Self::MethodNotAllowed => ("method-not-allowed", StatusCode::METHOD_NOT_ALLOWED),
             Self::NotAcceptable => ("not-acceptable", StatusCode::NOT_ACCEPTABLE),
             Self::BodyTimeout => ("body-timeout", StatusCode::REQUEST_TIMEOUT),
+            Self::WrongType => ("wrong-type", StatusCode::CONFLICT),
             Self::LengthRequired => ("length-required", StatusCode::LENGTH_REQUIRED),
             Self::VersionMismatch => ("version-mismatch", StatusCode::PRECONDITION_FAILED),
             Self::BodyTooLarge => ("body-too-large", StatusCode::PAYLOAD_TOO_LARGE),
             Self::PathTooLong => ("path-too-long", StatusCode::URI_TOO_LONG),
+            Self::EncodedBody => ("encoded-body", StatusCode::UNSUPPORTED_MEDIA_TYPE),
+            Self::OutOfRange => ("out-of-range", StatusCode::RANGE_NOT_SATISFIABLE),
             Self::HeadTooLarge => ("head-too-large", StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
             Self::NotImplemented => ("not-implemented", StatusCode::NOT_IMPLEMENTED),
             Self::BadGateway => ("bad-gateway", StatusCode::BAD_GATEWAY),
@@ -114,7 +126,8 @@ impl Kind {
         }
     }
 
-    fn title(self) -> &'static str {
+    /// In a few words.
+    pub fn title(self) -> &'static str {
         match self {
             Self::BadRequest => "The request makes no sense",
             Self::BadKey => "The path names no key",
@@ -125,10 +138,13 @@ impl Kind {
             Self::MethodNotAllowed => "Another method is needed",
             Self::NotAcceptable => "The value does not fit JSON",
             Self::BodyTimeout => "The body did not come",
+            Self::WrongType => "The value does not fit the operation",
             Self::LengthRequired => "A Content-Length is needed",
             Self::VersionMismatch => "The condition is not met",
             Self::BodyTooLarge => "The body is too long",
             Self::PathTooLong => "The path is too long",
+            Self::EncodedBody => "The body is compressed",
+            Self::OutOfRange => "The value has no such part",
             Self::HeadTooLarge => "The head is too long",
             Self::NotImplemented => "Not understood here",
             Self::BadGateway => "The nodes cannot be spoken to",
@@ -153,13 +169,51 @@ pub struct Problem {
     pub current: Option<u64>,
     /// The methods that the path takes, for [`Kind::MethodNotAllowed`].
     pub allow: &'static str,
+    /// The length of the value, for [`Kind::OutOfRange`].
+    value_bytes: u64,
+    /// The line at which an import has stopped.
+    line: Option<u64>,
+    /// Whether the detail stands under `error` as well.
+    as_error: bool,
 }
 
 impl Problem {
     /// A problem with its detail.
     #[expect(clippy::needless_pass_by_value, reason = "most texts are made for this call")]
     pub fn new(kind: Kind, detail: impl ToString) -> Self {
-        Self { kind, detail: detail.to_string(), current: None, allow: "" }
+        Self {
+            kind,
+            detail: detail.to_string(),
+            current: None,
+            allow: "",
+            value_bytes: 0,
+            line: None,
+            as_error: false,
+        }
+    }
+
+    /// Something makes no sense.
+    pub fn bad_request(detail: impl ToString) -> Self {
+        Self::new(Kind::BadRequest, detail)
+    }
+
+    /// A value of so many bytes has none of those that are asked for.
+    pub fn out_of_range(value_bytes: u64) -> Self {
+        let detail = format!("the value has {value_bytes} bytes, counted from 0");
+        Self { value_bytes, ..Self::new(Kind::OutOfRange, detail) }
+    }
+
+    /// This as the end of an import.
+    #[must_use]
+    pub fn at_line(self, line: u64) -> Self {
+        let detail = format!("line {line}: {} (the lines before it are stored)", self.detail);
+        Self { line: Some(line), detail, ..self }
+    }
+
+    /// This with the member `error`, which is all that Upstash's clients look at.
+    #[must_use]
+    pub fn with_error(self) -> Self {
+        Self { as_error: true, ..self }
     }
 
     /// There is no such key.
@@ -194,6 +248,10 @@ impl Problem {
             Kind::MethodNotAllowed => {
                 headers.insert(ALLOW, HeaderValue::from_static(self.allow));
             }
+            Kind::OutOfRange => {
+                let length = HeaderValue::try_from(format!("bytes */{}", self.value_bytes));
+                headers.extend(length.map(|length| (CONTENT_RANGE, length)));
+            }
             _ if status == StatusCode::SERVICE_UNAVAILABLE => {
                 headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
             }
@@ -218,16 +276,27 @@ impl Problem {
         [head.into_bytes(), body].concat()
     }
 
+    /// Adds it to JSON that is being written.
+    pub fn append(&self, to: &mut Vec<u8>) {
+        append(&self.details(), to);
+    }
+
     fn body(&self) -> Vec<u8> {
+        json(&self.details())
+    }
+
+    fn details(&self) -> Details<'_> {
         let (word, status) = self.kind.parts();
-        json(&Details {
+        Details {
             kind: format!("urn:piccolo:problem:{word}"),
             title: self.kind.title(),
             status: status.as_u16(),
             detail: &self.detail,
             outcome: (self.kind == Kind::OutcomeUnknown).then_some("unknown"),
             current_version: self.current.map(tag::text),
-        })
+            line: self.line,
+            error: self.as_error.then_some(&self.detail),
+        }
     }
 }
 
@@ -242,6 +311,10 @@ struct Details<'a> {
     outcome: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     current_version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
 }
 
 #[cfg(test)]

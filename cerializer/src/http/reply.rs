@@ -37,8 +37,8 @@ pub trait Pieces: std::fmt::Debug {
         cx: &mut Context<'_>,
     ) -> Poll<Option<std::io::Result<Bytes>>>;
 
-    /// Bytes still to come.
-    fn bytes_left(&self) -> u64;
+    /// Bytes still to come, if that is known.
+    fn bytes_left(&self) -> Option<u64>;
 }
 
 impl Body {
@@ -85,15 +85,16 @@ impl hyper::body::Body for Body {
     fn is_end_stream(&self) -> bool {
         match &self.inner {
             Inner::Whole(bytes) => bytes.is_empty(),
-            Inner::Pieces(pieces) => pieces.bytes_left() == 0,
+            Inner::Pieces(pieces) => pieces.bytes_left() == Some(0),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(match &self.inner {
-            Inner::Whole(bytes) => bytes.len() as u64,
+        let left = match &self.inner {
+            Inner::Whole(bytes) => Some(bytes.len() as u64),
             Inner::Pieces(pieces) => pieces.bytes_left(),
-        })
+        };
+        left.map(SizeHint::with_exact).unwrap_or_default()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Which path is what.
 
 use bytes::Bytes;
+use hyper::Method;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::percent::{self, BadPercent};
@@ -25,13 +26,27 @@ pub enum Route {
     Live,
     /// `/readyz`
     Ready,
+    /// `/v1/batch`
+    Batch,
+    /// `/v1/bulk`
+    Bulk,
+    /// `/`
+    Root,
+    /// `/pipeline`
+    Pipeline,
+    /// `/multi-exec`
+    Transaction,
+    /// `/openapi.json`
+    OpenApi,
+    /// `/docs`
+    Docs,
     /// Anything else.
     None,
 }
 
 impl Route {
     /// Every route.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 15] = [
         Self::Kv,
         Self::Keys,
         Self::Members,
@@ -39,6 +54,13 @@ impl Route {
         Self::Metrics,
         Self::Live,
         Self::Ready,
+        Self::Batch,
+        Self::Bulk,
+        Self::Root,
+        Self::Pipeline,
+        Self::Transaction,
+        Self::OpenApi,
+        Self::Docs,
         Self::None,
     ];
 
@@ -55,6 +77,13 @@ impl Route {
             "/metrics" => Self::Metrics,
             "/livez" => Self::Live,
             "/readyz" => Self::Ready,
+            "/v1/batch" => Self::Batch,
+            "/v1/bulk" => Self::Bulk,
+            "/" => Self::Root,
+            "/pipeline" => Self::Pipeline,
+            "/multi-exec" => Self::Transaction,
+            "/openapi.json" => Self::OpenApi,
+            "/docs" => Self::Docs,
             _ => Self::None,
         }
     }
@@ -69,18 +98,36 @@ impl Route {
             Self::Metrics => "/metrics",
             Self::Live => "/livez",
             Self::Ready => "/readyz",
+            Self::Batch => "/v1/batch",
+            Self::Bulk => "/v1/bulk",
+            Self::Root => "/",
+            Self::Pipeline => "/pipeline",
+            Self::Transaction => "/multi-exec",
+            Self::OpenApi => "/openapi.json",
+            Self::Docs => "/docs",
             Self::None => "other",
         }
     }
 
     /// The methods it takes, as `Allow` lists them.
     pub fn allow(self) -> &'static str {
-        if self == Self::Kv { "GET, HEAD, PUT, DELETE" } else { "GET, HEAD" }
+        match self {
+            Self::Kv => "GET, HEAD, PUT, DELETE, POST",
+            Self::Bulk | Self::Root => "GET, HEAD, POST",
+            Self::Batch | Self::Pipeline | Self::Transaction => "POST",
+            _ => "GET, HEAD",
+        }
     }
 
-    /// Whether it answers without a token: what supervisors and load balancers ask.
-    pub fn is_open(self) -> bool {
-        matches!(self, Self::Live | Self::Ready)
+    /// Whether it answers without a token: what supervisors and load balancers ask, and the manual.
+    pub fn is_open(self, method: &Method) -> bool {
+        matches!(self, Self::Live | Self::Ready | Self::OpenApi | Self::Docs)
+            || (self == Self::Root && method.is_safe())
+    }
+
+    /// Whether Upstash's clients ask here.
+    pub fn takes_commands(self) -> bool {
+        matches!(self, Self::Root | Self::Pipeline | Self::Transaction)
     }
 }
 
@@ -125,7 +172,7 @@ mod tests {
         for route in Route::ALL {
             assert_eq!(Route::of(route.template()), route);
         }
-        for path in ["", "/", "/v1", "/v1/kvx", "/v1/keys/", "*", "/metrics/x"] {
+        for path in ["", "/v1", "/v1/kvx", "/v1/keys/", "*", "/metrics/x"] {
             assert_eq!(Route::of(path), Route::None, "{path}");
         }
         assert_eq!(Route::of("/v1/kv"), Route::Kv);

@@ -47,7 +47,7 @@ impl Tag {
     /// The tag of ours that these characters are.
     fn of(inside: &[u8]) -> Option<Self> {
         let (digits, behind) = inside.split_at_checked(16)?;
-        let version = hex(digits)?;
+        let version = version(digits)?;
         let form = match std::str::from_utf8(behind).ok()? {
             "" => Form::AsIs,
             JSON => Form::Json(None),
@@ -85,14 +85,19 @@ pub struct BadTags;
 
 /// `version` as `ETag` says it.
 pub fn value(version: u64) -> HeaderValue {
+    // Hex digits and quotes are always a legal value; an empty one is what cannot happen.
+    HeaderValue::from_bytes(&quoted(version)).unwrap_or(const { HeaderValue::from_static("") })
+}
+
+/// The digits of `version` in quotes: a tag, and a string of JSON.
+pub fn quoted(version: u64) -> [u8; TAG_BYTES] {
     let mut text = [b'"'; TAG_BYTES];
     let digits = text.iter_mut().skip(1).take(16).enumerate();
     for (at, byte) in digits {
         let nibble = (version >> (60 - 4 * at)) & 0xf;
         *byte = b"0123456789abcdef"[nibble as usize];
     }
-    // Hex digits and quotes are always a legal value; an empty one is what cannot happen.
-    HeaderValue::from_bytes(&text).unwrap_or(const { HeaderValue::from_static("") })
+    text
 }
 
 /// `version` as JSON and messages have it: without the quotes.
@@ -163,9 +168,9 @@ fn one(text: &[u8]) -> Option<(bool, &[u8], &[u8])> {
 }
 
 /// The version that these digits are. No entry has version 0.
-fn hex(digits: &[u8]) -> Option<u64> {
+pub fn version(digits: &[u8]) -> Option<u64> {
     let ours = digits.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-    let text = std::str::from_utf8(digits).ok().filter(|_| ours)?;
+    let text = std::str::from_utf8(digits).ok().filter(|_| ours && digits.len() == 16)?;
     u64::from_str_radix(text, 16).ok().filter(|&version| version != 0)
 }
 

@@ -17,6 +17,13 @@ pub enum Answer {
         /// There was no such key before.
         created: bool,
     },
+    /// It is done, and gave a number.
+    Number {
+        /// The sum, or the length.
+        value: i64,
+        /// Of what is written.
+        version: u64,
+    },
     /// The condition is not met by what is there; `None` for no key.
     Unmet(Option<u64>),
     /// Some keys.
@@ -55,9 +62,9 @@ pub struct Entry {
 }
 
 impl Answer {
-    /// Copies `answer` out of its frame. `None` for what is no answer to anything asked here.
-    pub fn of(answer: &kv::Answer<'_>) -> Option<Self> {
-        Some(match answer {
+    /// Copies `answer` out of its frame.
+    pub fn of(answer: &kv::Answer<'_>) -> Self {
+        match answer {
             kv::Answer::Entry(entry) => Self::Entry(Entry {
                 version: entry.version,
                 expires_at_ms: entry.expires_at_ms,
@@ -80,8 +87,8 @@ impl Answer {
                 Self::Refused { reason: refusal.reason, detail: refusal.detail.to_owned() }
             }
             kv::Answer::Unknown(why) => Self::Unknown((*why).to_owned()),
-            kv::Answer::Number { .. } => return None,
-        })
+            &kv::Answer::Number { value, version } => Self::Number { value, version },
+        }
     }
 }
 

@@ -205,7 +205,7 @@ impl State {
         let taken = conversation.received(bytes, |event| match event {
             Event::Answer { answer, .. } => {
                 let answer = Answer::of(&answer);
-                if let (Some(waiting), Some(answer)) = (waiting.pop_front(), answer) {
+                if let Some(waiting) = waiting.pop_front() {
                     // Who asked may have gone.
                     drop(waiting.tell.send(Ok(answer)));
                 } else {

@@ -16,6 +16,7 @@ use super::answer::{Answer, Failure};
 use super::channel::Endpoint;
 use super::lane::Lane;
 use super::node::Node;
+use super::redis;
 use super::stream::Stream;
 use crate::clock::Clock;
 use crate::config::Config;
@@ -27,7 +28,7 @@ pub const REFRESH: Duration = Duration::from_secs(5);
 const REFRESH_SOON: Duration = Duration::from_millis(250);
 
 /// Nodes that one request is offered to at most.
-const NODES_TRIED_MAX: usize = 3;
+pub(super) const NODES_TRIED_MAX: usize = 3;
 
 /// How long one node may take to tell the topology before another is asked: it knows that by
 /// itself, so that a node that takes longer hangs.
@@ -36,6 +37,8 @@ const TOPOLOGY_LIMIT: Duration = Duration::from_secs(1);
 /// The nodes.
 #[derive(Debug)]
 pub struct Cluster {
+    /// Connections for commands, between requests.
+    pub idle: redis::Idle,
     password: Option<String>,
     requests_max: usize,
     node_timeout: Duration,
@@ -65,6 +68,7 @@ impl Cluster {
     /// The nodes that `config` names; the others are learnt by [`Cluster::keep_fresh`].
     pub fn new(config: &Config, clock: Clock) -> Rc<Self> {
         let cluster = Self {
+            idle: redis::Idle::default(),
             password: config.node_password.clone(),
             requests_max: config.requests_max as usize,
             node_timeout: config.node_timeout,
@@ -114,17 +118,35 @@ impl Cluster {
     ///
     /// No node can be reached.
     pub async fn stream(&self, key: &[u8]) -> Result<(Rc<Node>, Stream), Failure> {
+        self.reach(key, async |node| node.stream().await).await
+    }
+
+    /// The same for commands in RESP.
+    ///
+    /// # Errors
+    ///
+    /// No node can be reached.
+    pub async fn redis(&self, key: &[u8]) -> Result<redis::Connection, Failure> {
+        Ok(self.reach(key, async |node| node.redis(&self.idle).await).await?.1)
+    }
+
+    async fn reach<T>(
+        &self,
+        key: &[u8],
+        connect: impl AsyncFn(&Node) -> Result<T, Failure>,
+    ) -> Result<(Rc<Node>, T), Failure> {
         let mut node = self.owner(key).unwrap_or_else(|| self.any(&[]));
         let mut tried = Vec::new();
         loop {
-            match node.stream().await {
-                Ok(stream) => return Ok((node, stream)),
-                Err(failure) => self.note(&failure),
-            }
+            let failure = match connect(&node).await {
+                Ok(connection) => return Ok((node, connection)),
+                Err(failure) => failure,
+            };
+            self.note(&failure);
             tried.push(Rc::clone(&node));
             let next = self.any(&tried);
             if tried.len() >= NODES_TRIED_MAX || tried.iter().any(|one| Rc::ptr_eq(one, &next)) {
-                return Err(Failure::Connect("no node can be reached".to_owned()));
+                return Err(failure);
             }
             node = next;
         }
@@ -190,6 +212,7 @@ impl Cluster {
 
     /// Looks for requests that have waited too long.
     pub fn check(&self) {
+        self.idle.check();
         for node in self.known.borrow().by_address.values() {
             node.check(|slot| {
                 self.doubted.borrow_mut().insert(slot);
@@ -199,7 +222,9 @@ impl Cluster {
 
     /// Connections to nodes that are open, those that carry a body left out.
     pub fn connections(&self) -> usize {
-        self.known.borrow().by_address.values().map(|node| node.connections()).sum()
+        let native: usize =
+            self.known.borrow().by_address.values().map(|node| node.connections()).sum();
+        native + self.idle.count()
     }
 
     /// How often each kind of failure was met.
@@ -214,7 +239,7 @@ impl Cluster {
     }
 
     /// The node that leads the slot of `key`, unless the others say that it is dead.
-    fn owner(&self, key: &[u8]) -> Option<Rc<Node>> {
+    pub(super) fn owner(&self, key: &[u8]) -> Option<Rc<Node>> {
         let known = self.known.borrow();
         let place = known.ring.owner_at(slot_of(key))?;
         let dead = known.ring.nodes().get(place).is_none_or(|node| node.state == DEAD);
@@ -223,22 +248,24 @@ impl Cluster {
 
     /// The lane of a request for `key` to a node that leads it or not; what has no key is for all
     /// nodes together.
-    fn lane(&self, key: &[u8], led: bool) -> Lane {
+    pub(super) fn lane(&self, key: &[u8], led: bool) -> Lane {
         if key.is_empty() {
             return Lane::Forwarded;
         }
-        let told = !self.known.borrow().ring.nodes().is_empty();
-        if self.doubted.borrow().contains(&slot_of(key)) || (told && self.owner(key).is_none()) {
+        let doubted = self.doubted.borrow();
+        if !doubted.is_empty() && doubted.contains(&slot_of(key)) {
             Lane::Doubted
         } else if led {
             Lane::Led
+        } else if !self.known.borrow().ring.nodes().is_empty() && self.owner(key).is_none() {
+            Lane::Doubted
         } else {
             Lane::Forwarded
         }
     }
 
     /// Remembers whether the slot of `key` is served.
-    fn doubt(&self, key: &[u8], answer: &Result<Answer, Failure>) {
+    pub(super) fn doubt(&self, key: &[u8], answer: &Result<Answer, Failure>) {
         let mut doubted = self.doubted.borrow_mut();
         match answer {
             Ok(Answer::Refused { reason: Reason::NotServed, .. }) => {
@@ -254,7 +281,7 @@ impl Cluster {
     }
 
     /// Some node, if possible connected and not among `tried`; else the first of those.
-    fn any(&self, tried: &[Rc<Node>]) -> Rc<Node> {
+    pub(super) fn any(&self, tried: &[Rc<Node>]) -> Rc<Node> {
         let known = self.known.borrow();
         let fresh = |node: &&Rc<Node>| !tried.iter().any(|other| Rc::ptr_eq(other, node));
         let nodes = || known.by_address.values().filter(fresh);
@@ -274,7 +301,7 @@ impl Cluster {
     }
 
     /// Whether another node may do better; counts what went wrong.
-    fn is_elsewhere(&self, answer: &Result<Answer, Failure>, read: bool) -> bool {
+    pub(super) fn is_elsewhere(&self, answer: &Result<Answer, Failure>, read: bool) -> bool {
         match answer {
             Ok(Answer::Refused { reason: Reason::Leaving, .. }) => true,
             Ok(Answer::Refused { reason: Reason::NotServed, .. }) => {
@@ -333,6 +360,6 @@ impl Cluster {
 /// The word for a member that does not answer the others.
 const DEAD: &str = "dead";
 
-fn is_read(op: &Op<'_>) -> bool {
+pub(super) fn is_read(op: &Op<'_>) -> bool {
     matches!(op, Op::Get(_) | Op::Scan(_) | Op::Topology)
 }

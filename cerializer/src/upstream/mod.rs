@@ -4,6 +4,7 @@
 //! * [`socket`]: a conversation with its socket.
 //! * [`channel`]: the one connection to a node that small requests share.
 //! * [`stream`]: a connection that carries one body at a time.
+//! * [`redis`]: connections for commands that the native protocol does not have.
 //! * [`node`]: a node, with its connections.
 //! * [`cluster`]: all nodes, and which of them is asked.
 
@@ -11,6 +12,8 @@ pub mod answer;
 pub mod channel;
 pub mod cluster;
 pub mod lane;
+mod many;
 pub mod node;
+pub mod redis;
 pub mod socket;
 pub mod stream;

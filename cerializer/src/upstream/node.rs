@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use super::answer::{Answer, Failure};
 use super::channel::{Channel, Endpoint, Pending};
 use super::lane::Lane;
+use super::redis;
 use super::stream::Stream;
 
 /// Time between two lines of the log that say the same of a node.
@@ -94,7 +95,8 @@ impl Node {
         if let Some(channel) = self.lanes[lane as usize].open() {
             return channel.ask(key, op);
         }
-        self.open(lane).await?.ask(key, op)
+        // Boxed, or each request would carry the memory that connecting takes.
+        Box::pin(self.open(lane)).await?.ask(key, op)
     }
 
     /// Asks and waits for the answer.
@@ -144,6 +146,19 @@ impl Node {
         let password = self.endpoint.password.as_deref();
         let stream = Stream::connect(self.address(), password).await;
         stream.map_err(|failure| self.remember(failure))
+    }
+
+    /// A connection for commands: one of `idle`, or a new one.
+    ///
+    /// # Errors
+    ///
+    /// The node cannot be reached, or refuses.
+    pub async fn redis(&self, idle: &redis::Idle) -> Result<redis::Connection, Failure> {
+        if let Some(connection) = idle.take(self.address()) {
+            return Ok(connection);
+        }
+        self.rested()?;
+        redis::Connection::open(&self.endpoint).await.map_err(|failure| self.remember(failure))
     }
 
     /// Takes back a connection whose body is through.

@@ -97,6 +97,11 @@ impl Socket {
     }
 }
 
+/// Whether the node has neither closed `stream` nor said anything on it.
+pub fn is_silent(stream: &TcpStream) -> bool {
+    stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+}
+
 fn unconnected(error: &io::Error) -> Failure {
     Failure::Connect(error.to_string())
 }

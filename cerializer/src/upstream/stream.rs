@@ -12,7 +12,7 @@ use piccolo_schema::kv::{self, GetKind, Op, Set, Value};
 use tokio::io::AsyncWriteExt as _;
 
 use super::answer::{Answer, Failure};
-use super::socket::Socket;
+use super::socket::{Socket, is_silent};
 
 /// A greeted connection with nothing under way, or one body.
 #[derive(Debug)]
@@ -39,12 +39,8 @@ impl Stream {
     /// nor said anything.
     pub fn is_idle(&self) -> bool {
         let conversation = &self.socket.conversation;
-        let silent = matches!(
-            self.socket.stream.try_read(&mut [0]),
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock
-        );
         let done = conversation.unanswered() == 0 && conversation.value_owing() == 0;
-        done && self.left == 0 && silent
+        done && self.left == 0 && is_silent(&self.socket.stream)
     }
 
     /// Begins to store a value of `bytes` bytes, whose pieces [`Stream::send`] takes.
@@ -151,7 +147,7 @@ impl Stream {
                 {
                     *left = u64::from(bytes);
                 }
-                found = Answer::of(&answer);
+                found = Some(Answer::of(&answer));
             }
             Event::Piece { bytes, .. } => pieces.push_back(Bytes::copy_from_slice(bytes)),
             Event::Welcome => {}

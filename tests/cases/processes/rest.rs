@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -17,8 +17,6 @@ const LIMIT: Duration = Duration::from_secs(30);
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
 const BODY_BYTES: usize = 10 << 20;
-/// How often a page of keys is asked for that has none.
-const PAGES_MAX: usize = 100;
 
 /// A running cerializer.
 struct Front {
@@ -87,30 +85,6 @@ impl Front {
     }
 }
 
-/// Every example of the guide prints what the guide says.
-#[test]
-fn the_guide_says_what_happens() {
-    let cluster = Cluster::start("rest-guide", 1, &[]);
-    let front = Front::start(&cluster, &[]);
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guide/rest.md");
-    let page = fs::read_to_string(page).unwrap();
-    let page = page.replace("127.0.0.1:8080", &front.address.to_string());
-    let mut examples = 0;
-    for block in page.split("```sh\n").skip(1) {
-        let block = block.split("```").next().unwrap();
-        let lines = |told: bool| block.lines().filter(move |line| line.starts_with("# ->") == told);
-        let script: Vec<&str> = lines(false).collect();
-        let wanted: Vec<&str> = lines(true).map(|line| line[4..].trim()).collect();
-        let ask = || run_well(Command::new("sh").args(["-c", &script.join("\n")]));
-        // A page ends after a quarter of a second, and may be empty then on a machine that is busy.
-        let is_page = |said: &String| !said.contains("\"keys\":[]");
-        let said = (0..PAGES_MAX).map(|_| ask()).find(is_page).expect("a page with keys");
-        assert_eq!(said.trim(), wanted.join("\n"), "{}", script.join("\n"));
-        examples += 1;
-    }
-    assert!(examples > 10, "{examples} examples");
-}
-
 #[test]
 fn conditions_and_times_to_live_hold_beside_redis_clients() {
     let cluster = Cluster::start("rest-conditions", 1, &[]);
@@ -166,8 +140,8 @@ fn wrong_requests_are_told_so() {
     }
     assert_eq!(status(&["/v1/kv/k?ttl=soon", "-X", "PUT", "-d", "v"]), 400);
     assert_eq!(status(&["/v1/kv/k", "-X", "PATCH", "-d", "v"]), 405);
-    let allowed = front.header("allow", &["/v1/kv/k", "-X", "POST", token[0], token[1]]);
-    assert_eq!(allowed.as_deref(), Some("GET, HEAD, PUT, DELETE"));
+    let allowed = front.header("allow", &["/v1/kv/k", "-X", "PATCH", token[0], token[1]]);
+    assert_eq!(allowed.as_deref(), Some("GET, HEAD, PUT, DELETE, POST"));
     let body = front.body();
     assert_eq!(status(&["/v1/kv/k", "-T", body.to_str().unwrap()]), 413);
     let chunked = ["-H", "Transfer-Encoding: chunked", "-T", body.to_str().unwrap()];

@@ -1,0 +1,50 @@
+//! Who is let in.
+
+use hyper::{Method, Request};
+
+use crate::config::Config;
+use crate::http::cors::Origins;
+use crate::http::problem::{Kind, Problem};
+use crate::http::{bearer, host};
+
+/// Tokens, and the pages that may ask.
+#[derive(Debug)]
+pub(super) struct Access {
+    token: Option<String>,
+    read_token: Option<String>,
+    pub(super) origins: Origins,
+}
+
+impl Access {
+    pub(super) fn of(config: &Config) -> Self {
+        Self {
+            token: config.token.clone(),
+            read_token: config.read_token.clone(),
+            origins: Origins(config.cors_origins.clone()),
+        }
+    }
+
+    /// Lets in who carries a token; where there is none, who does not come from a foreign page.
+    pub(super) fn admit<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        let Some(token) = &self.token else { return self.admit_without_token(request) };
+        let carries = |token| bearer::carries(request.headers(), token);
+        if carries(token) {
+            Ok(())
+        } else if !self.read_token.as_deref().is_some_and(carries) {
+            Err(Problem::new(Kind::Unauthorised, "send Authorization: Bearer TOKEN"))
+        } else if request.method().is_safe() {
+            Ok(())
+        } else {
+            Err(Problem::new(Kind::Forbidden, "this token is for GET and HEAD alone"))
+        }
+    }
+
+    fn admit_without_token<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        if !host::of(request).is_none_or(host::is_literal) {
+            let detail = "without --token this answers under an IP address or localhost only";
+            return Err(Problem::new(Kind::Forbidden, detail));
+        }
+        // The one write that a browser sends for any page, without asking for permission.
+        if request.method() == Method::POST { self.origins.check(request) } else { Ok(()) }
+    }
+}

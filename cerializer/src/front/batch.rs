@@ -1,0 +1,142 @@
+//! `POST /v1/batch`, and `POST /v1/kv/KEY?op=`, which is a batch of one.
+
+use hyper::header::ETAG;
+use hyper::{Request, StatusCode};
+use serde::Serialize;
+
+use super::body::{WHOLE_BYTES_MAX, refused};
+use super::budget::{DOCUMENT_BYTES_MAX, Share};
+use super::inbound::Inbound;
+use super::representation::facts;
+use super::service::Service;
+use crate::clock::stopwatch;
+use crate::http::envelope::{self, append};
+use crate::http::operation::{Action, Operation};
+use crate::http::problem::{Kind, Problem};
+use crate::http::reply::{Reply, whole};
+use crate::http::{item, query, tag};
+use crate::upstream::answer::{Answer, Entry};
+
+/// What a write has done.
+#[derive(Default, Serialize)]
+struct Written {
+    status: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    length: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+}
+
+/// An answer that is being written.
+struct Results<'a> {
+    text: Vec<u8>,
+    share: Share<'a>,
+}
+
+impl Service {
+    pub(super) async fn batch(&self, mut request: Request<Inbound>) -> Result<Reply, Problem> {
+        let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
+        let body = self.document(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
+        let operations = item::batch(&body)?;
+        let mut results = Results { text: br#"{"results":["#.to_vec(), share: self.budget.share() };
+        let deadline = stopwatch() + self.body_timeout;
+        let mut left = operations.as_slice();
+        while !left.is_empty() {
+            let answers = if stopwatch() < deadline {
+                self.wave(left).await
+            } else {
+                vec![Err(Problem::new(Kind::Busy, "not tried: the batch took too long"))]
+            };
+            let wave;
+            (wave, left) = left.split_at(answers.len());
+            for (operation, answer) in wave.iter().zip(answers) {
+                if let Err(problem) = self.conclude(operation, answer, &mut results).await {
+                    problem.append(&mut results.text);
+                }
+                results.text.push(b',');
+            }
+        }
+        results.text.pop_if(|last| *last == b',');
+        results.text.extend_from_slice(b"]}");
+        Ok(results.reply())
+    }
+
+    pub(super) async fn operate(&self, mut request: Request<Inbound>) -> Result<Reply, Problem> {
+        let body = self.document(request.body_mut(), WHOLE_BYTES_MAX as usize).await?;
+        let operation = Operation::of(&request, &body)?;
+        let answer = self.wave(std::slice::from_ref(&operation)).await.remove(0);
+        let mut results = Results { text: Vec::new(), share: self.budget.share() };
+        let version = self.conclude(&operation, answer, &mut results).await?;
+        let mut reply = results.reply();
+        reply.headers_mut().extend(version.map(|version| (ETAG, tag::value(version))));
+        Ok(reply)
+    }
+
+    /// Does what its wave has left of `operation`, and adds the result. Returns the version that it
+    /// wrote.
+    async fn conclude(
+        &self,
+        operation: &Operation<'_>,
+        answer: Result<Answer, Problem>,
+        results: &mut Results<'_>,
+    ) -> Result<Option<u64>, Problem> {
+        let key = &operation.key;
+        let (entry, value) = match (answer?, &operation.action) {
+            (Answer::Entry(entry), &Action::GetDelete(condition)) => {
+                let fits = |entry: &Entry, value: &[u8]| results.make_room(key, entry, value);
+                Box::pin(self.take(key, entry, condition, fits)).await?
+            }
+            (Answer::Entry(entry), _) => {
+                let (entry, value) = self.with_value(key, entry).await?;
+                results.make_room(key, &entry, &value)?;
+                (entry, value)
+            }
+            (answer, action) => return results.add_written(action, answer),
+        };
+        results.text.extend_from_slice(br#"{"status":200,"#);
+        envelope::append_fields(key, &value, &facts(&entry), &mut results.text);
+        results.text.push(b'}');
+        Ok(None)
+    }
+}
+
+impl Results<'_> {
+    fn make_room(&mut self, key: &[u8], entry: &Entry, value: &[u8]) -> Result<(), Problem> {
+        let bytes = self.text.len() + envelope::bytes_max(key, value, &entry.meta);
+        if bytes > DOCUMENT_BYTES_MAX {
+            let detail = "the answer is full at 16 MiB: ask for this key in another batch";
+            return Err(Problem::new(Kind::NotAcceptable, detail));
+        }
+        self.share.cover(bytes)
+    }
+
+    fn add_written(&mut self, action: &Action<'_>, answer: Answer) -> Result<Option<u64>, Problem> {
+        let plain = |status| Written { status, ..Written::default() };
+        let (written, version) = match (answer, action) {
+            (Answer::Number { value, version }, Action::Append(_)) => {
+                (Written { length: Some(value), ..plain(200) }, Some(version))
+            }
+            (Answer::Number { value, version }, _) => {
+                (Written { value: Some(value), ..plain(200) }, Some(version))
+            }
+            (Answer::Written { .. }, Action::Delete(_)) => (plain(204), None),
+            (Answer::Written { version, created }, Action::Put(..)) => {
+                (plain(if created { 201 } else { 204 }), Some(version))
+            }
+            (Answer::Written { version, .. }, _) => (plain(200), Some(version)),
+            (Answer::Unmet(None), Action::Delete(_) | Action::Expire(..)) => {
+                return Err(Problem::no_such_key());
+            }
+            (other, _) => return Err(refused(other)),
+        };
+        append(&Written { version: version.map(tag::text), ..written }, &mut self.text);
+        Ok(version)
+    }
+
+    fn reply(mut self) -> Reply {
+        self.text.push(b'\n');
+        whole(StatusCode::OK, "application/json", self.share.holding(self.text))
+    }
+}

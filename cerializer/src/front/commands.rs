@@ -1,0 +1,63 @@
+//! Redis commands, passed to a node as they are.
+
+use hyper::Request;
+
+use super::body::no_answer;
+use super::budget::{DOCUMENT_BYTES_MAX, Share};
+use super::inbound::Inbound;
+use super::service::Service;
+use crate::http::problem::{Kind, Problem};
+use crate::http::query;
+use crate::http::reply::{Reply, whole};
+use crate::http::upstash::{Call, Shape};
+use crate::resp::Commands;
+use crate::upstream::answer::Failure;
+
+impl Service {
+    /// What Upstash's clients send.
+    pub(super) async fn commands(
+        &self,
+        shape: Shape,
+        mut request: Request<Inbound>,
+    ) -> Result<Reply, Problem> {
+        let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
+        let body = self.document(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
+        let call = Call::of(shape, request.headers(), &body)?;
+        let mut share = self.budget.share();
+        let replies = self.execute(&call.key, &call.commands, &mut share).await?;
+        let (status, text) = call.answer(&replies);
+        share.cover(text.len()).map_err(|_| no_room())?;
+        Ok(whole(status, "application/json", share.holding(text)))
+    }
+
+    /// The replies to `commands`, which are sent once, if possible to the owner of `key`.
+    pub(super) async fn execute(
+        &self,
+        key: &[u8],
+        commands: &Commands,
+        share: &mut Share<'_>,
+    ) -> Result<Vec<u8>, Problem> {
+        let _permit = self.room().await?;
+        let connection = self.cluster.redis(key).await;
+        let connection = connection.map_err(|failure| no_answer(&failure, true))?;
+        let fits = |bytes| bytes <= DOCUMENT_BYTES_MAX && share.cover(bytes).is_ok();
+        let replies = tokio::time::timeout(self.node_timeout, connection.exchange(commands, fits));
+        let failure = match replies.await {
+            Ok(Ok(Some(replies))) => {
+                self.cluster.idle.put_back(connection);
+                return Ok(replies);
+            }
+            Ok(Ok(None)) => return Err(no_room()),
+            Ok(Err(error)) => Failure::Lost { sent: true, why: error.to_string() },
+            Err(_) => Failure::Timeout,
+        };
+        self.cluster.note(&failure);
+        Err(no_answer(&failure, true))
+    }
+}
+
+fn no_room() -> Problem {
+    let detail = "the commands may have been executed, but their replies pass 16 MiB, or the \
+                  memory that other requests have left: ask for less at once";
+    Problem::new(Kind::OutcomeUnknown, detail)
+}

@@ -1,0 +1,177 @@
+//! `GET /v1/bulk`: keys with their values as lines of JSON, read as fast as the client takes them.
+
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::{Request, StatusCode};
+use piccolo_schema::kv::{Op, Scan};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, no_answer, refused};
+use super::inbound::Inbound;
+use super::representation::facts;
+use super::service::Service;
+use super::watch::Watch;
+use crate::http::operation::{Action, Operation};
+use crate::http::problem::{Kind, Problem};
+use crate::http::reply::{Body, Pieces, Reply, whole};
+use crate::http::{base64, envelope, query};
+use crate::upstream::answer::{Answer, Entry};
+
+/// Keys that a node is asked for at once.
+const PAGE_KEYS: u32 = 1000;
+
+/// Some keys, and the cursor behind them.
+type Page = (Vec<Vec<u8>>, u64);
+
+/// An export under way.
+struct Export {
+    service: Rc<Service>,
+    prefix: Vec<u8>,
+    /// Not handed to the client yet.
+    text: Vec<u8>,
+    client: mpsc::Sender<io::Result<Bytes>>,
+    watch: Rc<Watch>,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl Service {
+    pub(super) async fn export(
+        self: &Rc<Self>,
+        asked: &Request<Inbound>,
+    ) -> Result<Reply, Problem> {
+        let [prefix] =
+            query::parse(asked.uri().query(), ["prefix"]).map_err(Problem::bad_request)?;
+        let (client, lines) = mpsc::channel(1);
+        let export = Export {
+            service: Rc::clone(self),
+            prefix: prefix.unwrap_or_default().into_owned(),
+            text: Vec::new(),
+            client,
+            watch: asked.body().watch(),
+            _turn: self.bulk_turn()?,
+        };
+        // Before the head, while a failure can still have a status.
+        let first = export.page(0).await?;
+        tokio::task::spawn_local(export.run(first));
+        Ok(whole(StatusCode::OK, "application/x-ndjson", "").map(|_| Body::pieces(Lines(lines))))
+    }
+}
+
+impl Export {
+    async fn run(mut self, first: Page) {
+        if let Err(problem) = self.write_pages(first).await
+            && self.client.send(Err(io::Error::other(problem.detail.clone()))).await.is_ok()
+        {
+            log::warn!("an export broke off: {}", problem.detail);
+        }
+    }
+
+    async fn write_pages(&mut self, (mut keys, mut cursor): Page) -> Result<(), Problem> {
+        loop {
+            self.write_keys(keys).await?;
+            self.flush().await?;
+            if cursor == 0 {
+                return Ok(());
+            }
+            (keys, cursor) = self.page(cursor).await?;
+            // A rare prefix among many keys makes for a long silence, which is nobody's fault.
+            self.watch.has_worked();
+        }
+    }
+
+    async fn page(&self, cursor: u64) -> Result<Page, Problem> {
+        let scan = Scan { cursor, count: PAGE_KEYS, prefix: &self.prefix, pattern: b"" };
+        match self.service.cluster.call(b"", Op::Scan(scan)).await {
+            Ok(Answer::Page { cursor, keys }) => Ok((keys, cursor)),
+            Ok(other) => Err(refused(other)),
+            Err(failure) => Err(no_answer(&failure, false)),
+        }
+    }
+
+    async fn write_keys(&mut self, keys: Vec<Vec<u8>>) -> Result<(), Problem> {
+        let read = |key: Vec<u8>| Operation { key: key.into(), action: Action::Get };
+        let reads: Vec<_> = keys.into_iter().map(read).collect();
+        let mut done = 0;
+        while done < reads.len() {
+            for answer in self.service.wave(&reads[done..]).await {
+                let key = &reads[done].key;
+                match answer? {
+                    Answer::Entry(entry) => match &entry.value {
+                        Some(value) => self.write_short(key, &entry, value).await?,
+                        None => self.write_long(key).await?,
+                    },
+                    Answer::Absent => {}
+                    other => return Err(refused(other)),
+                }
+                done += 1;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_short(
+        &mut self,
+        key: &[u8],
+        entry: &Entry,
+        value: &[u8],
+    ) -> Result<(), Problem> {
+        self.text.push(b'{');
+        envelope::append_fields(key, value, &facts(entry), &mut self.text);
+        self.write(b"}\n").await
+    }
+
+    /// Above 1 MiB in base64 whatever it holds: whether a value is text shows only at its end.
+    async fn write_long(&mut self, key: &[u8]) -> Result<(), Problem> {
+        let (entry, mut download) = match self.service.download(key).await {
+            Err(problem) if problem.kind == Kind::NoSuchKey => return Ok(()),
+            other => other?,
+        };
+        let limit = self.service.body_timeout;
+        if u64::from(entry.value_bytes) <= WHOLE_BYTES_MAX {
+            return self.write_short(key, &entry, &download.whole(limit).await?).await;
+        }
+        let (before, behind) = envelope::around_base64(key, &facts(&entry));
+        let mut encoder = base64::Encoder::default();
+        self.write(&before).await?;
+        while let Some(piece) = download.next(limit).await? {
+            self.write(encoder.push(&piece).as_bytes()).await?;
+        }
+        self.write(encoder.finish().as_bytes()).await?;
+        self.write(&behind).await
+    }
+
+    async fn write(&mut self, text: &[u8]) -> Result<(), Problem> {
+        self.text.extend_from_slice(text);
+        if self.text.len() as u64 >= SMALL_BYTES_MAX { self.flush().await } else { Ok(()) }
+    }
+
+    async fn flush(&mut self) -> Result<(), Problem> {
+        let place = self.client.reserve().await;
+        let place = place.map_err(|_| Problem::new(Kind::BodyTimeout, "the client is gone"))?;
+        if !self.text.is_empty() {
+            place.send(Ok(std::mem::take(&mut self.text).into()));
+        }
+        Ok(())
+    }
+}
+
+/// The client's end of an export.
+#[derive(Debug)]
+struct Lines(mpsc::Receiver<io::Result<Bytes>>);
+
+impl Pieces for Lines {
+    fn poll_piece(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Bytes>>> {
+        self.0.poll_recv(cx)
+    }
+
+    fn bytes_left(&self) -> Option<u64> {
+        None
+    }
+}

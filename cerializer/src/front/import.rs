@@ -1,0 +1,117 @@
+//! `POST /v1/bulk`: lines of JSON, stored as they come. The answer waits for the last of them,
+//! since most clients do not listen while they send.
+
+use hyper::{Request, StatusCode};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use serde::Serialize;
+
+use super::body::{WHOLE_BYTES_MAX, piece, refused};
+use super::inbound::Inbound;
+use super::service::Service;
+use crate::http::envelope::json;
+use crate::http::operation::Operation;
+use crate::http::problem::{Kind, Problem};
+use crate::http::reply::{Reply, whole};
+use crate::http::{item, query};
+use crate::upstream::answer::Answer;
+
+/// Bytes of a line at most: the longest value in base64, and the longest key in escapes.
+const LINE_BYTES_MAX: usize = 86 << 20;
+const _: () = assert!(LINE_BYTES_MAX > VALUE_BYTES_MAX / 3 * 4 + (512 << 10));
+
+/// An import under way.
+struct Import<'a> {
+    service: &'a Service,
+    keep_existing: bool,
+    /// The number of the next line, from 1.
+    line: u64,
+    counts: Counts,
+}
+
+#[derive(Default, Serialize)]
+struct Counts {
+    imported: u64,
+    kept: u64,
+}
+
+impl Service {
+    pub(super) async fn import(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
+        let parameters = query::parse(request.uri().query(), ["existing"]);
+        let [existing] = parameters.map_err(Problem::bad_request)?;
+        let keep_existing = match existing.as_deref() {
+            None | Some(b"replace") => false,
+            Some(b"keep") => true,
+            Some(_) => return Err(Problem::bad_request("existing: write replace or keep")),
+        };
+        let _turn = self.bulk_turn()?;
+        let mut import =
+            Import { service: self, keep_existing, line: 1, counts: Counts::default() };
+        match import.read(request.into_body()).await {
+            Ok(()) => Ok(whole(StatusCode::OK, "application/json", json(&import.counts))),
+            Err(problem) => Err(problem.at_line(import.line)),
+        }
+    }
+}
+
+impl Import<'_> {
+    async fn read(&mut self, mut body: Inbound) -> Result<(), Problem> {
+        let (mut text, mut share) = (Vec::new(), self.service.budget.share());
+        while let Some(piece) = piece(&mut body, self.service.body_timeout).await? {
+            let end = piece.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let (ended, begun) = piece.split_at(end);
+            share.cover(text.len() + piece.len())?;
+            if !ended.is_empty() {
+                lengthen(&mut text, ended)?;
+                self.store_lines(&text).await?;
+                text.clear();
+            }
+            lengthen(&mut text, begun)?;
+        }
+        self.store_lines(&text).await
+    }
+
+    /// Stores the lines of `text` up to the first that fails, whose number is `self.line` then.
+    async fn store_lines(&mut self, text: &[u8]) -> Result<(), Problem> {
+        let mut operations = Vec::new();
+        for line in text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end) {
+            match (!line.is_empty()).then(|| item::line(line, self.keep_existing)) {
+                Some(Ok(operation)) => operations.push(operation),
+                blank_or_bad => {
+                    self.store(&std::mem::take(&mut operations)).await?;
+                    blank_or_bad.transpose()?;
+                    self.line += 1;
+                }
+            }
+        }
+        self.store(&operations).await
+    }
+
+    async fn store(&mut self, mut operations: &[Operation<'_>]) -> Result<(), Problem> {
+        while !operations.is_empty() {
+            let answers = self.service.wave(operations).await;
+            operations = &operations[answers.len()..];
+            for answer in answers {
+                match answer? {
+                    Answer::Written { .. } => self.counts.imported += 1,
+                    Answer::Unmet(_) => self.counts.kept += 1,
+                    other => return Err(refused(other)),
+                }
+                self.line += 1;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn lengthen(text: &mut Vec<u8>, more: &[u8]) -> Result<(), Problem> {
+    let bytes = text.len() + more.len();
+    if bytes > LINE_BYTES_MAX {
+        return Err(Problem::new(Kind::BodyTooLarge, "a line has at most 86 MiB"));
+    }
+    // Growing by steps would leave a copy behind at each; pages that stay untouched cost nothing.
+    if bytes as u64 > WHOLE_BYTES_MAX {
+        text.reserve_exact(LINE_BYTES_MAX - text.len());
+    }
+    text.extend_from_slice(more);
+    Ok(())
+}

@@ -1,0 +1,168 @@
+//! Operations go to the nodes in waves: all of one wave at once, the next when it is answered. No
+//! wave that writes has a key twice, so each key sees its operations in order, whichever node
+//! fails.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use piccolo_schema::kv::{Condition, GetKind, Op, Reason, Value};
+use tokio::sync::SemaphorePermit;
+
+use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, no_answer, refused};
+use super::service::Service;
+use super::write::Source;
+use crate::http::operation::{Action, Operation};
+use crate::http::problem::{Kind, Problem};
+use crate::upstream::answer::{Answer, Entry};
+
+/// Bytes that weigh as much as one request: a connection holds 4096 requests, or 16 MiB.
+const WEIGHT_BYTES: usize = piccolo_client::UNANSWERED_BYTES_MAX / piccolo_client::UNANSWERED_MAX;
+
+/// How often `getdel` reads again while the key changes under it.
+const TAKES_MAX: usize = 16;
+
+impl Service {
+    /// Sends the first wave of `operations`: the answers to one of them at least. Long values come
+    /// without their bytes, and `getdel` has only read.
+    pub(super) async fn wave(&self, operations: &[Operation<'_>]) -> Vec<Result<Answer, Problem>> {
+        if let Some(long) = operations.first().filter(|first| self.goes_alone(first)) {
+            return vec![Box::pin(self.alone(long)).await];
+        }
+        let together = operations.iter().take(self.wave_weight_max);
+        let together = together.take_while(|next| !self.goes_alone(next)).count();
+        let wave = first_wave(&operations[..together], self.wave_weight_max);
+        let _room = match self.room_for(wave).await {
+            Ok(room) => room,
+            Err(busy) => return vec![Err(busy); wave.len()],
+        };
+        let calls: Vec<_> = wave.iter().map(|one| (&*one.key, op(&one.action))).collect();
+        let answers = self.cluster.call_all(&calls).await.into_iter().zip(&calls);
+        let judged = answers.map(|(answer, (_, op))| match (answer, op) {
+            // It is the sum that is too large, not the request.
+            (Ok(Answer::Refused { reason: Reason::TooLarge, detail }), Op::Increment(_)) => {
+                Err(Problem::new(Kind::WrongType, detail))
+            }
+            (Ok(answer), _) => Ok(answer),
+            (Err(failure), op) => Err(no_answer(&failure, !matches!(op, Op::Get(_)))),
+        });
+        judged.collect()
+    }
+
+    /// A single operation waits no more than a GET does, whatever holds up the batches.
+    async fn room_for(
+        &self,
+        wave: &[Operation<'_>],
+    ) -> Result<Option<SemaphorePermit<'_>>, Problem> {
+        if wave.len() == 1 {
+            return Ok(None);
+        }
+        let weight: usize = wave.iter().map(weight).sum();
+        let room = tokio::time::timeout(self.body_timeout, self.waves.acquire_many(weight as u32));
+        room.await.map(Result::ok).map_err(|_| Problem::new(Kind::Busy, "too many batches wait"))
+    }
+
+    fn goes_alone(&self, operation: &Operation<'_>) -> bool {
+        operation.value_bytes() as u64 > SMALL_BYTES_MAX.min(self.body_bytes_max)
+    }
+
+    /// A write with a value that is long, or too long.
+    async fn alone(&self, operation: &Operation<'_>) -> Result<Answer, Problem> {
+        let (key, bytes) = (&operation.key, operation.value_bytes() as u64);
+        let (from, put, condition) = match &operation.action {
+            Action::Put(value, put, condition) => {
+                (Source::Memory(Bytes::copy_from_slice(value)), put, condition)
+            }
+            Action::PutLong(value, put, condition) => (Source::Json(value.clone()), put, condition),
+            append => {
+                within(bytes, WHOLE_BYTES_MAX.min(self.body_bytes_max))?;
+                return self.try_write(key, op(append)).await;
+            }
+        };
+        within(bytes, self.body_bytes_max)?;
+        let _permit = self.room().await?;
+        let set = put.set(Value::Behind(bytes as u32), *condition);
+        self.upload(key, set, from).await
+    }
+
+    /// The value of `entry`, read anew if it came without.
+    pub(super) async fn with_value(
+        &self,
+        key: &[u8],
+        mut entry: Entry,
+    ) -> Result<(Entry, Bytes), Problem> {
+        if let Some(value) = entry.value.take() {
+            return Ok((entry, value));
+        }
+        fits_json(&entry)?;
+        let (entry, mut download) = Box::pin(self.download(key)).await?;
+        fits_json(&entry)?;
+        Ok((entry, download.whole(self.body_timeout).await?))
+    }
+
+    /// Deletes the very version that was read, so that of many who try one gets the value. Nothing
+    /// is deleted unless `fits` has room for it in the answer.
+    pub(super) async fn take(
+        &self,
+        key: &[u8],
+        mut seen: Entry,
+        condition: Condition,
+        mut fits: impl FnMut(&Entry, &[u8]) -> Result<(), Problem>,
+    ) -> Result<(Entry, Bytes), Problem> {
+        for _ in 0..TAKES_MAX {
+            let (entry, value) = self.with_value(key, seen).await?;
+            let unchanged = Condition::Version(entry.version);
+            if ![Condition::Always, Condition::Present, unchanged].contains(&condition) {
+                return Err(Problem::version_mismatch(Some(entry.version)));
+            }
+            fits(&entry, &value)?;
+            seen = match self.try_write(key, Op::Delete(unchanged)).await? {
+                Answer::Written { .. } => return Ok((entry, value)),
+                Answer::Unmet(_) => self.entry(key, GetKind::UpTo(SMALL_BYTES_MAX as u32)).await?,
+                other => return Err(refused(other)),
+            };
+        }
+        Err(Problem::new(Kind::Busy, "the key changes all the time"))
+    }
+}
+
+fn first_wave<'a, 'b>(operations: &'a [Operation<'b>], weight_max: usize) -> &'a [Operation<'b>] {
+    let only_reads = operations.iter().all(|one| matches!(one.action, Action::Get));
+    let (mut keys, mut sum) = (BTreeSet::new(), 0);
+    let fitting = operations.iter().take_while(|next| {
+        let is_first = sum == 0;
+        sum += weight(next);
+        (is_first || sum <= weight_max) && (only_reads || keys.insert(&*next.key))
+    });
+    &operations[..fitting.count()]
+}
+
+fn weight(operation: &Operation<'_>) -> usize {
+    1 + (operation.key.len() + operation.value_bytes()) / WEIGHT_BYTES
+}
+
+fn op<'a>(action: &'a Action<'_>) -> Op<'a> {
+    match action {
+        Action::Get | Action::GetDelete(_) => Op::Get(GetKind::UpTo(SMALL_BYTES_MAX as u32)),
+        Action::Put(value, put, condition) => Op::Set(put.set(Value::Here(value), *condition)),
+        Action::PutLong(..) => unreachable!("a MiB of JSON is 128 KiB at least, and goes alone"),
+        Action::Delete(condition) => Op::Delete(*condition),
+        Action::Increment(by) => Op::Increment(*by),
+        Action::Append(value) => Op::Append(value),
+        &Action::Expire(expiry, condition) => Op::Expire { expiry, condition },
+    }
+}
+
+fn within(bytes: u64, max: u64) -> Result<(), Problem> {
+    if bytes <= max {
+        return Ok(());
+    }
+    let detail = format!("the value has {bytes} bytes: at most {max} are taken");
+    Err(Problem::new(Kind::BodyTooLarge, detail))
+}
+
+fn fits_json(entry: &Entry) -> Result<(), Problem> {
+    if u64::from(entry.value_bytes) <= WHOLE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Problem::new(Kind::NotAcceptable, "values above 1 MiB do not come in JSON: GET the key"))
+}

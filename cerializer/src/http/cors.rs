@@ -1,0 +1,107 @@
+//! Which web pages may ask (CORS, in the Fetch standard).
+
+use hyper::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
+    ACCESS_CONTROL_REQUEST_METHOD, HeaderValue, ORIGIN, VARY,
+};
+use hyper::{Method, Request, StatusCode};
+
+use super::problem::{Kind, Problem};
+use super::reply::{self, Reply};
+use super::{host, query};
+
+/// Stands for every origin.
+pub const ANY: &str = "*";
+
+/// Headers of answers that a script may read, beside those that it always may.
+const EXPOSED: &str = "etag, piccolo-ttl-ms, accept-ranges, content-range, retry-after";
+
+/// Seconds for which a browser need not ask for permission again.
+const PERMISSION_SECONDS: u32 = 600;
+
+/// The origins that are allowed, as [`origin`] gives them.
+#[derive(Debug)]
+pub struct Origins(pub Vec<String>);
+
+impl Origins {
+    /// The origin of `request`, if it has one that is allowed.
+    pub fn allowed<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
+        let origin = request.headers().get(ORIGIN)?;
+        self.0.iter().any(|known| known == ANY || known == origin).then(|| origin.clone())
+    }
+
+    /// Lets pass what comes from no page, from one of our own, or from one that is allowed.
+    ///
+    /// # Errors
+    ///
+    /// Any other page asks.
+    pub fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        let Some(origin) = request.headers().get(ORIGIN) else { return Ok(()) };
+        let place = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+        let is_own = place.is_some_and(|(_, place)| Some(place) == host::of(request));
+        if is_own || self.allowed(request).is_some() {
+            return Ok(());
+        }
+        let origin = query::shown(origin.as_bytes());
+        Err(Problem::new(Kind::Forbidden, format!("--cors-origins does not name {origin:?}")))
+    }
+
+    /// Lets the page that is `allowed` read `reply`.
+    pub fn grant(&self, allowed: Option<HeaderValue>, reply: &mut Reply) {
+        let headers = reply.headers_mut();
+        if !self.0.is_empty() {
+            headers.append(VARY, const { HeaderValue::from_static("origin") });
+        }
+        if let Some(origin) = allowed {
+            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+            headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
+        }
+    }
+}
+
+/// Whether a browser asks for permission, which it does without the token.
+pub fn is_preflight<B>(request: &Request<B>) -> bool {
+    request.method() == Method::OPTIONS
+        && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+}
+
+/// Permission for `methods`, with whichever headers `request` names.
+pub fn permission<B>(request: &Request<B>, methods: &'static str) -> Reply {
+    let mut reply = reply::empty(StatusCode::NO_CONTENT);
+    let headers = reply.headers_mut();
+    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(methods));
+    headers.insert(ACCESS_CONTROL_MAX_AGE, PERMISSION_SECONDS.into());
+    if let Some(names) = request.headers().get(ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
+    reply
+}
+
+/// An origin as browsers send it, out of one as people write it; `None` if it is none.
+pub fn origin(given: &str) -> Option<String> {
+    let given = given.trim().trim_end_matches('/').to_ascii_lowercase();
+    if given == ANY {
+        return Some(given);
+    }
+    let (scheme, place) = given.split_once("://")?;
+    let usual_port = if scheme == "https" { ":443" } else { ":80" };
+    let place = place.strip_suffix(usual_port).unwrap_or(place);
+    let fits =
+        |part: &str| !part.is_empty() && !part.contains(ANY) && host::is_well_formed(part.as_ref());
+    (fits(scheme) && fits(place)).then(|| format!("{scheme}://{place}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origins_are_taken_as_people_write_them() {
+        assert_eq!(origin(" HTTPS://App.example:443/").unwrap(), "https://app.example");
+        assert_eq!(origin("http://[::1]:8080").unwrap(), "http://[::1]:8080");
+        for wrong in ["", "null", "app.example", "https://*.example", "https://a.example/app"] {
+            assert_eq!(origin(wrong), None, "{wrong}");
+        }
+    }
+}

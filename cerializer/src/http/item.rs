@@ -1,0 +1,212 @@
+//! Operations in JSON: the items of a batch, and the lines of an import.
+
+use std::borrow::Cow;
+
+use piccolo_schema::kv::{Condition, Expiry};
+use piccolo_schema::limits::KEY_BYTES_MAX;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::json::{self, AtMost, Binary, Str};
+use super::long_value::LongValue;
+use super::operation::{Action, Operation, Put};
+use super::problem::Problem;
+use super::ttl::TTL_MS_MAX;
+use super::{base64, meta, tag};
+
+/// Operations of a batch at most.
+pub const BATCH_ITEMS_MAX: usize = 1000;
+
+/// Bytes of JSON above which a value is not decoded at once.
+const LONG_BYTES: usize = 1 << 20;
+
+/// The operations of a batch.
+///
+/// # Errors
+///
+/// The first item that makes no sense.
+pub fn batch(text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
+    // Serde would take an array for the fields of the object, in their order.
+    if text.trim_ascii_start().starts_with(b"[") {
+        return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
+    }
+    let batch: Batch<'_> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
+    let mut operations = Vec::with_capacity(batch.ops.0.len());
+    for (at, item) in batch.ops.0.into_iter().enumerate() {
+        let bad = |why| Problem::bad_request(format!("ops[{at}]: {why}"));
+        operations.push(item.operation().map_err(bad)?);
+    }
+    Ok(operations)
+}
+
+/// The write that a line of an import stands for.
+///
+/// # Errors
+///
+/// It is no key with its value.
+pub fn line(text: &[u8], keep_existing: bool) -> Result<Operation<'_>, Problem> {
+    let mut item: Item<'_> = json::parse(text, r#"{"key":"k","value":"v"}, one on each line"#)?;
+    if item.op.is_some() || item.if_exists.is_some() || item.if_version.is_some() {
+        return Err(Problem::bad_request("op and conditions are for /v1/batch"));
+    }
+    // An export tells versions, but only a node can give one.
+    item.version = None;
+    item.op = Some(Verb::Put);
+    item.if_exists = keep_existing.then_some(false);
+    item.operation().map_err(Problem::bad_request)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+struct Batch<'a> {
+    #[serde(borrow)]
+    ops: AtMost<Item<'a>, BATCH_ITEMS_MAX>,
+}
+
+/// An operation takes the fields that it understands out of this; one that is left is an error.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+struct Item<'a> {
+    op: Option<Verb>,
+    #[serde(borrow)]
+    key: Binary<'a>,
+    value: Option<&'a RawValue>,
+    encoding: Option<Encoding>,
+    content_type: Option<Binary<'a>>,
+    content_encoding: Option<Binary<'a>>,
+    ttl_ms: Option<u64>,
+    expires_at_ms: Option<i64>,
+    by: Option<i64>,
+    version: Option<Str<'a>>,
+    if_version: Option<Str<'a>>,
+    if_exists: Option<bool>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Verb {
+    Get,
+    Put,
+    Delete,
+    Incr,
+    Append,
+    Expire,
+    Persist,
+    Getdel,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+enum Encoding {
+    #[serde(rename = "utf-8")]
+    Utf8,
+    #[serde(rename = "base64")]
+    Base64,
+}
+
+impl<'a> Item<'a> {
+    fn operation(mut self) -> Result<Operation<'a>, String> {
+        if self.key.0.len() > KEY_BYTES_MAX {
+            return Err(format!("a key has at most {KEY_BYTES_MAX} bytes"));
+        }
+        let action = match self.op.ok_or("op is missing")? {
+            Verb::Get => Action::Get,
+            Verb::Getdel => Action::GetDelete(self.condition()?),
+            Verb::Put
+                if let Some(json) = self.value.take_if(|json| json.get().len() > LONG_BYTES) =>
+            {
+                let value = LongValue::of(json.get(), self.is_base64());
+                let value = value.ok_or("value is no string, or not in its encoding")?;
+                Action::PutLong(value.into(), self.put()?, self.condition()?)
+            }
+            Verb::Put => Action::Put(self.value()?, self.put()?, self.condition()?),
+            Verb::Delete => Action::Delete(self.condition()?),
+            Verb::Incr => Action::Increment(self.by.take().unwrap_or(1)),
+            Verb::Append => Action::Append(self.value()?),
+            Verb::Persist => Action::Expire(Expiry::Never, self.condition()?),
+            Verb::Expire => {
+                Action::Expire(self.expiry()?.ok_or("ttl_ms is missing")?, self.condition()?)
+            }
+        };
+        match self.left_over() {
+            Some(name) => Err(format!("this operation takes no {name}")),
+            None => Ok(Operation { key: self.key.0, action }),
+        }
+    }
+
+    fn value(&mut self) -> Result<Cow<'a, [u8]>, String> {
+        let value = self.value.take().ok_or("value is missing")?;
+        let value: Str<'a> = serde_json::from_str(value.get()).or(Err("value is no string"))?;
+        if !self.is_base64() {
+            return Ok(value.into_bytes());
+        }
+        base64::decode(&value.0).map(Cow::Owned).map_err(|why| format!("value is no base64: {why}"))
+    }
+
+    fn is_base64(&mut self) -> bool {
+        matches!(self.encoding.take(), Some(Encoding::Base64))
+    }
+
+    fn put(&mut self) -> Result<Put, String> {
+        let kind = self.content_type.take().map(|kind| kind.0).unwrap_or_default();
+        let encoding = self.content_encoding.take().map(|encoding| encoding.0);
+        let meta = meta::join(&kind, encoding.as_deref()).map_err(|error| error.to_string())?;
+        Ok(Put { expiry: self.expiry()?.unwrap_or_default(), meta })
+    }
+
+    /// The moment goes before the span: what has expired since its export stays away.
+    fn expiry(&mut self) -> Result<Option<Expiry>, String> {
+        match (self.expires_at_ms.take(), self.ttl_ms.take()) {
+            (Some(at @ 1..), _) => Ok(Some(Expiry::AtMs(at as u64))),
+            (Some(_), _) => Err("expires_at_ms: write milliseconds since 1970".to_owned()),
+            (None, Some(ms @ 1..=TTL_MS_MAX)) => Ok(Some(Expiry::InMs(ms))),
+            (None, Some(_)) => Err(format!("ttl_ms: write 1 to {TTL_MS_MAX}")),
+            (None, None) => Ok(None),
+        }
+    }
+
+    fn condition(&mut self) -> Result<Condition, &'static str> {
+        match (self.if_version.take(), self.if_exists.take()) {
+            (None, None) => Ok(Condition::Always),
+            (None, Some(true)) => Ok(Condition::Present),
+            (None, Some(false)) => Ok(Condition::Absent),
+            (Some(digits), None) => tag::version(digits.0.as_bytes())
+                .map(Condition::Version)
+                .ok_or("if_version: write the 16 digits of a version"),
+            (Some(_), Some(_)) => Err("write if_version or if_exists, not both"),
+        }
+    }
+
+    fn left_over(&self) -> Option<&'static str> {
+        let fields = [
+            ("value", self.value.is_some()),
+            ("encoding", self.encoding.is_some()),
+            ("content_type", self.content_type.is_some()),
+            ("content_encoding", self.content_encoding.is_some()),
+            ("ttl_ms", self.ttl_ms.is_some()),
+            ("expires_at_ms", self.expires_at_ms.is_some()),
+            ("by", self.by.is_some()),
+            ("version", self.version.is_some()),
+            ("if_version", self.if_version.is_some()),
+            ("if_exists", self.if_exists.is_some()),
+        ];
+        fields.into_iter().find_map(|(name, given)| given.then_some(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::envelope::{self, Facts};
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn what_is_exported_is_imported_unchanged(key: Vec<u8>, value: Vec<u8>, meta: Vec<u8>) {
+            let facts = Facts { version: 1, ttl_ms: Some(0), expires_at_ms: Some(7), meta: &meta };
+            let text = envelope::write(&key, &value, &facts);
+            let put = Put { expiry: Expiry::AtMs(7), meta: meta.into() };
+            let action = Action::Put(value.into(), put, Condition::Always);
+            prop_assert_eq!(line(&text, false), Ok(Operation { key: key.into(), action }));
+        }
+    }
+}

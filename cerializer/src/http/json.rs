@@ -1,0 +1,126 @@
+//! JSON that clients send: read without copies where it can be, and with bounds.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::base64;
+use super::problem::{Kind, Problem};
+
+/// What editors on Windows put in front of UTF-8.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Characters of the parser's message at most: it quotes what it has found.
+const MESSAGE_CHARS_MAX: usize = 300;
+
+/// What `text` says.
+///
+/// # Errors
+///
+/// It is no JSON, or has another shape than `example`.
+pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T, Problem> {
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
+    let detail = match (text, std::str::from_utf8(text)) {
+        ([0x1f, 0x8b, ..], _) => "this is gzip: unpack it first".to_owned(),
+        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => "this is UTF-16: save it as UTF-8".to_owned(),
+        (_, Err(error)) => format!("byte {} is not UTF-8", error.valid_up_to()),
+        (_, Ok(text)) => match serde_json::from_str(text) {
+            Ok(parsed) => return Ok(parsed),
+            Err(error) => {
+                // An import counts its lines itself, and each of them is the parser's first.
+                let why = error.to_string().replace(" at line 1 column ", " at column ");
+                format!("{why:.MESSAGE_CHARS_MAX$}; write JSON such as {example}")
+            }
+        },
+    };
+    Err(Problem::new(Kind::BadRequest, detail))
+}
+
+/// A string that is copied only if it has escapes; serde would copy each one inside an `Option`.
+#[derive(Debug, Deserialize)]
+pub struct Str<'a>(#[serde(borrow)] pub Cow<'a, str>);
+
+impl<'a> Str<'a> {
+    /// In UTF-8.
+    pub fn into_bytes(self) -> Cow<'a, [u8]> {
+        match self.0 {
+            Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
+            Cow::Owned(text) => Cow::Owned(text.into_bytes()),
+        }
+    }
+}
+
+/// Any bytes: a string, or `{"base64":"..."}`.
+#[derive(Debug)]
+pub struct Binary<'a>(pub Cow<'a, [u8]>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Binary<'a> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(BinaryVisitor).map(Self)
+    }
+}
+
+struct BinaryVisitor;
+
+impl<'de> Visitor<'de> for BinaryVisitor {
+    type Value = Cow<'de, [u8]>;
+
+    fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str(r#"a string or {"base64":"..."}"#)
+    }
+
+    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Self::Value, E> {
+        Ok(Cow::Borrowed(text.as_bytes()))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Self::Value, E> {
+        Ok(Cow::Owned(text.into()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Encoded {
+            base64: String,
+        }
+        let encoded = Encoded::deserialize(MapAccessDeserializer::new(map))?;
+        let bytes = base64::decode(&encoded.base64);
+        bytes.map(Cow::Owned).map_err(|error| A::Error::custom(format!("no base64 ({error})")))
+    }
+}
+
+/// An array that is refused as soon as it passes `N` items: read, each takes many times the memory
+/// of its text.
+#[derive(Debug)]
+pub struct AtMost<T, const N: usize>(pub Vec<T>);
+
+impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for AtMost<T, N> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_seq(AtMostVisitor(PhantomData))
+    }
+}
+
+struct AtMostVisitor<T, const N: usize>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for AtMostVisitor<T, N> {
+    type Value = AtMost<T, N>;
+
+    fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+        let mut all = Vec::new();
+        while let Some(item) = items.next_element()? {
+            if all.len() == N {
+                return Err(A::Error::custom(format!("more than {N} items")));
+            }
+            all.push(item);
+        }
+        Ok(AtMost(all))
+    }
+}

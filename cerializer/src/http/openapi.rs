@@ -1,0 +1,111 @@
+//! The description of the API in OpenAPI 3.1, and the page that shows it.
+//!
+//! It is written in `cerializer/api`, as TOML. An operation lists the statuses of its `problems`
+//! there; what these look like, those that any request may get, and HEAD are filled in here.
+
+use std::sync::LazyLock;
+
+use hyper::StatusCode;
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
+use serde_json::{Map, Value, json};
+
+use super::envelope;
+use super::problem::Kind;
+use super::reply::{Reply, whole};
+
+const SOURCE: &str =
+    concat!(include_str!("../../api/paths.toml"), include_str!("../../api/components.toml"));
+
+const PAGE: &str = include_str!("../../api/docs.html");
+
+/// The page loads nothing from elsewhere, and stands in nobody's frame.
+const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src data:; \
+    script-src 'unsafe-inline'; style-src 'unsafe-inline'; frame-ancestors 'none'";
+
+/// What a request may get before its path is looked at.
+const PROBLEMS_OF_ALL: [u16; 5] = [400, 414, 431, 501, 503];
+
+/// What it may get where a token is needed.
+const PROBLEMS_OF_ACCESS: [u16; 2] = [401, 403];
+
+/// `/openapi.json`
+pub fn document() -> Reply {
+    static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&description()));
+    whole(StatusCode::OK, "application/json", TEXT.as_slice())
+}
+
+/// `/docs`
+pub fn page() -> Reply {
+    let mut reply = whole(StatusCode::OK, "text/html; charset=utf-8", PAGE);
+    reply.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    reply
+}
+
+fn description() -> Value {
+    let mut all: Value = toml::from_str(SOURCE).expect("a test has read this constant");
+    all["info"]["version"] = env!("CARGO_PKG_VERSION").into();
+    for path in members(&mut all["paths"]) {
+        members(path).filter_map(Value::as_object_mut).for_each(add_problems);
+        if let Some(get) = path.get("get") {
+            path["head"] = head_of(get.clone());
+        }
+    }
+    all
+}
+
+fn add_problems(operation: &mut Map<String, Value>) {
+    let own = operation.remove("problems").and_then(|own| serde_json::from_value(own).ok());
+    let mut statuses: Vec<u16> = own.unwrap_or_default();
+    statuses.extend(PROBLEMS_OF_ALL);
+    if !operation.contains_key("security") {
+        statuses.extend(PROBLEMS_OF_ACCESS);
+    }
+    for status in statuses {
+        let kinds = Kind::ALL.into_iter().filter(|kind| kind.parts().1 == status);
+        let kinds: Vec<_> =
+            kinds.map(|kind| format!("{} (`{}`).", kind.title(), kind.parts().0)).collect();
+        let response = &mut operation["responses"][status.to_string()];
+        if response["description"].is_null() {
+            response["description"] = kinds.join(" ").into();
+        }
+        response["content"]["application/problem+json"] =
+            json!({ "schema": { "$ref": "#/components/schemas/Problem" } });
+    }
+}
+
+/// HEAD is GET without bodies, and so without parts of them.
+fn head_of(mut get: Value) -> Value {
+    get["operationId"] = format!("{}Head", get["operationId"].as_str().unwrap_or_default()).into();
+    get["summary"] = "As GET, without the body".into();
+    if let Some(responses) = get["responses"].as_object_mut() {
+        responses.retain(|status, _| status != "206" && status != "416");
+    }
+    for response in members(&mut get["responses"]).filter_map(Value::as_object_mut) {
+        response.remove("content");
+    }
+    get
+}
+
+fn members(object: &mut Value) -> impl Iterator<Item = &mut Value> {
+    object.as_object_mut().into_iter().flat_map(Map::values_mut)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::http::route::Route;
+
+    #[test]
+    fn every_route_is_described_with_its_methods() {
+        let paths = &description()["paths"];
+        assert_eq!(paths.as_object().unwrap().len(), Route::ALL.len() - 1);
+        for route in Route::ALL.into_iter().filter(|route| *route != Route::None) {
+            let names = paths[route.template()].as_object().unwrap().keys();
+            let described: BTreeSet<_> =
+                names.filter(|name| *name != "parameters").cloned().collect();
+            assert_eq!(described, route.allow().split(", ").map(str::to_lowercase).collect());
+        }
+    }
+}

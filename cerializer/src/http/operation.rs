@@ -1,0 +1,123 @@
+//! One thing to do with one key: an item of a batch, a line of an import, or `?op=`.
+
+use std::borrow::Cow;
+
+use hyper::Request;
+use piccolo_schema::kv::{Condition, Expiry, Set, Value};
+
+use super::condition::Conditions;
+use super::long_value::LongValue;
+use super::problem::{Kind, Problem};
+use super::{query, route, ttl};
+
+/// A key, and what is to be done with it.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Operation<'a> {
+    /// Which.
+    pub key: Cow<'a, [u8]>,
+    /// What.
+    pub action: Action<'a>,
+}
+
+/// What can be done with a key, each atomically.
+#[derive(PartialEq, Eq, Debug)]
+pub enum Action<'a> {
+    /// Reads.
+    Get,
+    /// Reads and deletes.
+    GetDelete(Condition),
+    /// Stores a value.
+    Put(Cow<'a, [u8]>, Put, Condition),
+    /// Stores a value that is too long to be copied.
+    PutLong(Box<LongValue<'a>>, Put, Condition),
+    /// Deletes.
+    Delete(Condition),
+    /// Adds to a whole number.
+    Increment(i64),
+    /// Adds bytes at the end.
+    Append(Cow<'a, [u8]>),
+    /// Sets when the entry ends.
+    Expire(Expiry, Condition),
+}
+
+/// What is kept beside a value.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Put {
+    /// When it ends.
+    pub expiry: Expiry,
+    /// Its type: see [`super::meta`].
+    pub meta: bytes::Bytes,
+}
+
+impl Put {
+    /// As a node is asked for it.
+    pub fn set<'a>(&'a self, value: Value<'a>, condition: Condition) -> Set<'a> {
+        Set { value, condition, expiry: self.expiry, meta: &self.meta }
+    }
+}
+
+impl<'a> Operation<'a> {
+    /// What `POST /v1/kv/KEY?op=` asks for.
+    ///
+    /// # Errors
+    ///
+    /// No such operation, or something is given that it would pass over.
+    pub fn of<B>(request: &Request<B>, body: &'a [u8]) -> Result<Self, Problem> {
+        let key = route::key(request.uri().path());
+        let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
+        let parameters = query::parse(request.uri().query(), ["op", "by", "ttl"]);
+        let [op, by, ttl] = parameters.map_err(Problem::bad_request)?;
+        let op = op.as_deref().unwrap_or_default();
+        let action = match (op, by.as_deref(), ttl.as_deref(), body, condition(request)?) {
+            (b"incr", by, None, [], Condition::Always) => Action::Increment(step(by)?),
+            (b"append", None, None, _, Condition::Always) => Action::Append(body.into()),
+            (b"expire", None, Some(ttl), [], condition) => Action::Expire(expiry(ttl)?, condition),
+            (b"persist", None, None, [], condition) => Action::Expire(Expiry::Never, condition),
+            (b"getdel", None, None, [], condition) => Action::GetDelete(condition),
+            _ => return Err(Problem::bad_request(usage(op))),
+        };
+        Ok(Self { key: Cow::Owned(key.into()), action })
+    }
+
+    /// Bytes of the value that it brings.
+    pub fn value_bytes(&self) -> usize {
+        match &self.action {
+            Action::Put(value, ..) | Action::Append(value) => value.len(),
+            Action::PutLong(value, ..) => value.bytes(),
+            _ => 0,
+        }
+    }
+}
+
+/// What `?ttl=` says.
+///
+/// # Errors
+///
+/// It is no time to live.
+pub fn expiry(text: &[u8]) -> Result<Expiry, Problem> {
+    let bad = |error| Problem::bad_request(format!("ttl={:?}: {error}", query::shown(text)));
+    ttl::parse(text).map(Expiry::InMs).map_err(bad)
+}
+
+fn condition<B>(request: &Request<B>) -> Result<Condition, Problem> {
+    let conditions = Conditions::of(request.headers())
+        .map_err(|(name, error)| Problem::bad_request(format!("{name}: {error}")))?;
+    let detail = "POST takes no other condition than If-Match, with * or one tag as ETag gave it";
+    let single = conditions.single().filter(|condition| *condition != Condition::Absent);
+    single.ok_or_else(|| Problem::bad_request(detail))
+}
+
+fn step(by: Option<&[u8]>) -> Result<i64, Problem> {
+    let by = query::shown(by.unwrap_or(b"1"));
+    by.parse().map_err(|_| Problem::bad_request(format!("by={by:?}: write a whole number")))
+}
+
+fn usage(op: &[u8]) -> &'static str {
+    match op {
+        b"incr" => "op=incr takes by=NUMBER, and no ttl, body or condition",
+        b"append" => "op=append takes a body, and no other parameter or condition",
+        b"expire" => "op=expire needs a ttl, such as ttl=60s, and takes no by or body",
+        b"persist" | b"getdel" => "this operation takes no other parameter, and no body",
+        _ => "write ?op= and incr, append, expire, persist or getdel; a value is stored by PUT",
+    }
+}

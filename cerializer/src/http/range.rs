@@ -1,0 +1,61 @@
+//! `Range` and `If-Range` (RFC 9110, 14.2 and 13.1.5): one part of a value.
+
+use std::ops::Range;
+
+use hyper::header::{HeaderMap, HeaderValue, IF_RANGE, RANGE};
+
+use super::problem::Problem;
+use super::tag;
+
+/// The part that is asked for, before the length of the value is known.
+#[derive(Debug)]
+pub struct Wanted {
+    span: Span,
+    /// The tag of the value of which the client has the other parts.
+    of: Option<HeaderValue>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Span {
+    /// First and last byte.
+    Between(u64, u64),
+    /// So many at the end.
+    Last(u64),
+}
+
+impl Wanted {
+    /// What `headers` ask for. Several parts, other units and what cannot be read count as none:
+    /// the whole value is an answer that every client must expect.
+    pub fn of(headers: &HeaderMap) -> Option<Self> {
+        let (unit, span) = headers.get(RANGE)?.to_str().ok()?.split_once('=')?;
+        let span = match span.trim().split_once('-')? {
+            ("", count) => Span::Last(number(count)?),
+            (first, "") => Span::Between(number(first)?, u64::MAX),
+            (first, last) => Span::Between(number(first)?, number(last)?),
+        };
+        let of = headers.get(IF_RANGE).cloned();
+        unit.eq_ignore_ascii_case("bytes").then_some(Self { span, of })
+    }
+
+    /// Which bytes that are of a value; `None` if it is to be given whole.
+    ///
+    /// # Errors
+    ///
+    /// The value has none of them.
+    pub fn part(&self, version: u64, bytes: u64) -> Result<Option<Range<u64>>, Problem> {
+        if self.of.as_ref().is_some_and(|of| *of != tag::value(version)) {
+            return Ok(None);
+        }
+        let part = match self.span {
+            Span::Last(1..) if bytes == 0 => return Ok(None),
+            Span::Last(count) => bytes.saturating_sub(count)..bytes,
+            Span::Between(first, last) => first..last.saturating_add(1).min(bytes),
+        };
+        if part.is_empty() { Err(Problem::out_of_range(bytes)) } else { Ok(Some(part)) }
+    }
+}
+
+fn number(digits: &str) -> Option<u64> {
+    let is_number = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
+    is_number.then(|| digits.parse().unwrap_or(u64::MAX))
+}

@@ -1,0 +1,222 @@
+//! Redis commands as JSON arrays, and their replies, the way that Upstash's clients have them.
+
+use std::borrow::Cow;
+
+use hyper::StatusCode;
+use hyper::header::HeaderMap;
+use serde_json::value::RawValue;
+
+use super::base64;
+use super::envelope::append;
+use super::json::{self, AtMost, Str};
+use super::problem::Problem;
+use crate::resp::{self, Commands, Token};
+
+/// Commands of one request at most.
+const COMMANDS_MAX: usize = 100_000;
+
+/// Words of one command at most.
+const WORDS_MAX: usize = 1_000_000;
+
+const EXAMPLE: &str = r#"["SET","k","v"]"#;
+
+/// Commands that change their connection, which the next request gets.
+const OF_A_CONNECTION: &str = "AUTH CLIENT DISCARD EXEC HELLO MONITOR MULTI PSUBSCRIBE PSYNC \
+    PUNSUBSCRIBE QUIT RESET SELECT SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC UNSUBSCRIBE UNWATCH WATCH";
+
+/// Commands for operators: the token gives keys away, not the nodes or their password.
+const OF_A_NODE: &str = "ACL CLUSTER CONFIG DEBUG SHUTDOWN SLOWLOG";
+
+/// What a body holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Shape {
+    /// One command.
+    Single,
+    /// Commands, each for itself.
+    Pipeline,
+    /// Commands between MULTI and EXEC.
+    Transaction,
+}
+
+/// The commands of one request.
+#[derive(Debug)]
+pub struct Call {
+    /// What a node is sent.
+    pub commands: Commands,
+    /// The first argument of all, which mostly is a key: a guess at the best node to ask.
+    pub key: Vec<u8>,
+    shape: Shape,
+    base64: bool,
+    /// For each command, why it is not sent. Clients gather the commands of unrelated callers in
+    /// one pipeline, so that one must not fail the others.
+    refusals: Vec<Option<String>>,
+}
+
+impl Call {
+    /// What a request asks for.
+    ///
+    /// # Errors
+    ///
+    /// The body has another shape, or a command outside of a pipeline is refused.
+    pub fn of(shape: Shape, headers: &HeaderMap, body: &[u8]) -> Result<Self, Problem> {
+        let (commands, key, refusals) = Default::default();
+        let mut call = Self { commands, key, shape, base64: wants_base64(headers)?, refusals };
+        match shape {
+            Shape::Single => call.push(body)?,
+            Shape::Pipeline => call.push_all(body)?,
+            Shape::Transaction => {
+                call.commands.push(&["MULTI"]);
+                call.push_all(body)?;
+                call.commands.push(&["EXEC"]);
+            }
+        }
+        Ok(call)
+    }
+
+    fn push_all(&mut self, text: &[u8]) -> Result<(), Problem> {
+        let all: AtMost<&RawValue, COMMANDS_MAX> = json::parse(text, r#"[["GET","k"],["PING"]]"#)?;
+        all.0.iter().try_for_each(|command| self.push(command.get().as_bytes()))
+    }
+
+    fn push(&mut self, text: &[u8]) -> Result<(), Problem> {
+        let words: AtMost<&RawValue, WORDS_MAX> = json::parse(text, EXAMPLE)?;
+        let words = words.0.into_iter().map(word).collect::<Result<Vec<_>, _>>()?;
+        let name = words.first().ok_or_else(|| Problem::bad_request("a command is empty"))?;
+        let refusal = refusal(name);
+        match &refusal {
+            None => self.commands.push(&words),
+            Some(_) if self.shape == Shape::Pipeline => {}
+            Some(why) => return Err(Problem::bad_request(why)),
+        }
+        self.refusals.push(refusal);
+        if let ([], Some(key)) = (self.key.as_slice(), words.get(1)) {
+            self.key = key.to_vec();
+        }
+        Ok(())
+    }
+
+    /// Status and body of the answer, out of the node's `replies`.
+    pub fn answer(&self, replies: &[u8]) -> (StatusCode, Vec<u8>) {
+        let mut tokens = resp::tokens(replies).peekable();
+        let failure = match (self.shape, tokens.peek()) {
+            (Shape::Single, Some(Token::Error(why))) => Some(why.to_vec()),
+            (Shape::Transaction, _) => aborted(tokens.by_ref().take(self.commands.count)),
+            _ => None,
+        };
+        let mut text = Vec::with_capacity(replies.len() + 32);
+        match (&failure, self.shape) {
+            (Some(why), _) => write_error(why, &mut text),
+            (None, Shape::Single) => self.write_outcome(&mut tokens, &mut text),
+            (None, _) => self.write_outcomes(&mut tokens, &mut text),
+        }
+        text.push(b'\n');
+        (if failure.is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }, text)
+    }
+
+    fn write_outcomes(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
+        to.push(b'[');
+        for refusal in &self.refusals {
+            match refusal {
+                Some(why) => write_error(why.as_bytes(), to),
+                None => self.write_outcome(tokens, to),
+            }
+            to.push(b',');
+        }
+        to.pop_if(|last| *last == b',');
+        to.push(b']');
+    }
+
+    fn write_outcome(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
+        match tokens.next().unwrap_or(Token::Null) {
+            Token::Error(why) => write_error(why, to),
+            // The one string that clients never decode, though not inside an array.
+            Token::Status(b"OK") => to.extend_from_slice(br#"{"result":"OK"}"#),
+            first => {
+                to.extend_from_slice(br#"{"result":"#);
+                self.write_reply(&mut std::iter::once(first).chain(tokens), to);
+                to.push(b'}');
+            }
+        }
+    }
+
+    fn write_reply(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
+        // Of each array that is open, the items that are not written yet.
+        let mut open = Vec::new();
+        for token in tokens {
+            match token {
+                Token::Array(0) => to.extend_from_slice(b"[]"),
+                Token::Array(count) => {
+                    to.push(b'[');
+                    open.push(count);
+                    continue;
+                }
+                Token::Null => to.extend_from_slice(b"null"),
+                Token::Integer(number) => append(&number, to),
+                Token::Status(bytes) | Token::Error(bytes) | Token::Bulk(bytes) => {
+                    append(&self.string(bytes), to);
+                }
+            }
+            while open.pop_if(|left| *left == 1).is_some() {
+                to.push(b']');
+            }
+            let Some(left) = open.last_mut() else { return };
+            *left -= 1;
+            to.push(b',');
+        }
+    }
+
+    fn string<'a>(&self, bytes: &'a [u8]) -> Cow<'a, str> {
+        if self.base64 { base64::encode(bytes).into() } else { String::from_utf8_lossy(bytes) }
+    }
+}
+
+fn wants_base64(headers: &HeaderMap) -> Result<bool, Problem> {
+    if headers.get("upstash-response-format").is_some_and(|format| format != "json") {
+        return Err(Problem::bad_request("Upstash-Response-Format: json is the only one"));
+    }
+    match headers.get("upstash-encoding") {
+        None => Ok(false),
+        Some(name) if name.as_bytes().eq_ignore_ascii_case(b"base64") => Ok(true),
+        Some(_) => Err(Problem::bad_request("Upstash-Encoding: write base64, or leave it out")),
+    }
+}
+
+/// What is no string counts as it is written, so that a number loses none of its digits.
+fn word(raw: &RawValue) -> Result<Cow<'_, [u8]>, Problem> {
+    match raw.get().as_bytes() {
+        text @ [b'"', ..] => json::parse(text, EXAMPLE).map(Str::into_bytes),
+        text => Ok(text.into()),
+    }
+}
+
+fn refusal(name: &[u8]) -> Option<String> {
+    let mut refused = OF_A_CONNECTION.split(' ').chain(OF_A_NODE.split(' '));
+    let name = refused.find(|refused| refused.as_bytes().eq_ignore_ascii_case(name))?;
+    Some(format!("ERR {name} is not allowed over REST: use a Redis client"))
+}
+
+/// Why a transaction has no results, out of the first tokens of all replies from MULTI to EXEC.
+fn aborted<'a>(tokens: impl Iterator<Item = Token<'a>>) -> Option<Vec<u8>> {
+    let mut errors = tokens.filter_map(|token| match token {
+        Token::Error(why) => Some(why),
+        _ => None,
+    });
+    let cause = errors.next()?;
+    Some(errors.last().map_or_else(|| cause.to_vec(), |last| [last, cause].join(&b' ')))
+}
+
+fn write_error(why: &[u8], to: &mut Vec<u8>) {
+    append(&serde_json::json!({ "error": String::from_utf8_lossy(why) }), to);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arrays_in_arrays_end_where_they_should() {
+        let call = Call::of(Shape::Pipeline, &HeaderMap::new(), br#"[["a"],["b"]]"#).unwrap();
+        let (_, text) = call.answer(b"*3\r\n*1\r\n*0\r\n$-1\r\n*2\r\n:1\r\n*1\r\n+x\r\n:2\r\n");
+        assert_eq!(text.trim_ascii(), br#"[{"result":[[[]],null,[1,["x"]]]},{"result":2}]"#);
+    }
+}

@@ -1,0 +1,150 @@
+//! RESP2 as a client speaks it, for the commands that the native protocol does not have. No I/O.
+
+/// Commands as they are sent.
+#[derive(Debug, Default)]
+pub struct Commands {
+    /// All of them.
+    pub bytes: Vec<u8>,
+    /// How many, and so how many replies are due.
+    pub count: usize,
+}
+
+impl Commands {
+    /// One command.
+    pub fn of(words: &[impl AsRef<[u8]>]) -> Self {
+        let mut commands = Self::default();
+        commands.push(words);
+        commands
+    }
+
+    /// Adds a command.
+    pub fn push(&mut self, words: &[impl AsRef<[u8]>]) {
+        self.count += 1;
+        self.length(b'*', words.len());
+        for word in words {
+            self.length(b'$', word.as_ref().len());
+            self.line(word.as_ref());
+        }
+    }
+
+    fn length(&mut self, mark: u8, length: usize) {
+        self.bytes.push(mark);
+        self.line(itoa::Buffer::new().format(length).as_bytes());
+    }
+
+    fn line(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(b"\r\n");
+    }
+}
+
+/// A reply, or the beginning of an array of them. Replies are never built as trees, which would
+/// take many times their bytes, and a stack as deep as a script cares to nest them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Token<'a> {
+    /// Such as `OK`.
+    Status(&'a [u8]),
+    /// Its message.
+    Error(&'a [u8]),
+    /// A whole number.
+    Integer(i64),
+    /// Any bytes.
+    Bulk(&'a [u8]),
+    /// Nothing.
+    Null,
+    /// So many replies follow.
+    Array(u32),
+}
+
+/// What came is no RESP2.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the node sent what is no reply")]
+pub struct Malformed;
+
+/// The tokens of replies that [`Progress`] has found whole.
+pub fn tokens(mut bytes: &[u8]) -> impl Iterator<Item = Token<'_>> {
+    std::iter::from_fn(move || {
+        let (token, length) = first(bytes).ok()??;
+        bytes = &bytes[length..];
+        Some(token)
+    })
+}
+
+/// Finds the end of replies while they come in.
+#[derive(Debug)]
+pub struct Progress {
+    tokens_due: u64,
+    bytes_seen: usize,
+}
+
+impl Progress {
+    /// Nothing of the replies to `commands` has come.
+    pub fn of(commands: &Commands) -> Self {
+        Self { tokens_due: commands.count as u64, bytes_seen: 0 }
+    }
+
+    /// Whether `received`, all that has come so far, holds every reply.
+    ///
+    /// # Errors
+    ///
+    /// It is no RESP2.
+    pub fn is_whole(&mut self, received: &[u8]) -> Result<bool, Malformed> {
+        while self.tokens_due > 0 {
+            let Some((token, length)) = first(&received[self.bytes_seen..])? else { break };
+            self.bytes_seen += length;
+            self.tokens_due -= 1;
+            if let Token::Array(count) = token {
+                self.tokens_due += u64::from(count);
+            }
+        }
+        Ok(self.tokens_due == 0)
+    }
+}
+
+/// The first token and its length; `None` if it is not all there.
+fn first(bytes: &[u8]) -> Result<Option<(Token<'_>, usize)>, Malformed> {
+    let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
+    let behind = end + 2;
+    let token = match &bytes[..end] {
+        b"$-1" | b"*-1" => Token::Null,
+        [b'+', text @ ..] => Token::Status(text),
+        [b'-', text @ ..] => Token::Error(text),
+        [b':', digits @ ..] => Token::Integer(number(digits)?),
+        [b'*', digits @ ..] => Token::Array(number(digits)?),
+        [b'$', digits @ ..] => {
+            let end = behind + number::<u32>(digits)? as usize;
+            return Ok(
+                (bytes.len() >= end + 2).then(|| (Token::Bulk(&bytes[behind..end]), end + 2))
+            );
+        }
+        _ => return Err(Malformed),
+    };
+    Ok(Some((token, behind)))
+}
+
+fn number<T: std::str::FromStr>(digits: &[u8]) -> Result<T, Malformed> {
+    std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or(Malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn replies_are_whole_with_their_last_byte() {
+        let replies = b"+OK\r\n*3\r\n$4\r\na\r\nb\r\n*0\r\n*2\r\n:-1\r\n$-1\r\n-ERR no\r\n";
+        let mut progress = Progress::of(&Commands { bytes: Vec::new(), count: 3 });
+        for end in 0..=replies.len() {
+            assert_eq!(progress.is_whole(&replies[..end]), Ok(end == replies.len()));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_token_reaches_beyond_its_bytes(text in "([*$:+x-]|[0-9]{1,21}|\r\n){0,12}") {
+            let length = first(text.as_bytes()).ok().flatten().map_or(0, |(_, length)| length);
+            prop_assert!(length <= text.len());
+        }
+    }
+}

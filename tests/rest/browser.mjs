@@ -1,0 +1,38 @@
+// /docs and CORS in Chromium. Run by test_access.py; `open` allows the pages of `closed`.
+import assert from "node:assert/strict";
+import { chromium } from "playwright-core";
+
+const [closed, open, token, folder] = process.env.ARGUMENTS.split(" ");
+const executablePath = process.env.PICCOLO_CHROMIUM ?? "/usr/bin/chromium";
+const browser = await chromium.launch({ executablePath, args: ["--disable-gpu"] });
+const page = await browser.newPage();
+page.setDefaultTimeout(100_000);
+const origins = new Set();
+page.on("request", (request) => origins.add(new URL(request.url()).origin));
+
+async function send(operation, hasText, body) {
+  await page.click(`#${operation} summary`);
+  if (body) await page.fill(`#${operation} textarea`, body);
+  await page.click(`#${operation} button`);
+  await page.locator(`#${operation} pre`, { hasText }).waitFor();
+}
+
+await page.goto(`${closed}/docs`);
+await page.fill("#token", token);
+await send("putValue", "201 Created", "<b>text</b>");
+await send("batch", '"value":"<b>text</b>"');
+assert.deepEqual([...origins], [closed]);
+await page.screenshot({ path: `${folder}/docs.png`, fullPage: true });
+await page.setViewportSize({ width: 320, height: 640 });
+assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+
+async function tagOfPut(from, to) {
+  await page.goto(`${from}/livez`);
+  const how = { method: "PUT", body: "v", headers: { Authorization: `Bearer ${token}` } };
+  const put = async ([url, how]) => (await fetch(url, how)).headers.get("ETag");
+  return page.evaluate(put, [`${to}/v1/kv/k`, how]);
+}
+
+assert.match(await tagOfPut(closed, open), /^"\w{16}"$/);
+await assert.rejects(tagOfPut(open, closed), /Failed to fetch/);
+await browser.close();

@@ -1,0 +1,103 @@
+"""A real cerializer in front of real nodes, and requests to it."""
+
+import contextlib
+import dataclasses
+import http.client
+import json
+import os
+import pathlib
+import subprocess
+
+import nodes
+from servers import free_ports
+
+ROOT = pathlib.Path(__file__).parents[2]
+PICCOLO = os.environ.get("PICCOLO_BIN", ROOT / "target/release/piccolo")
+CERIALIZER = os.environ.get("PICCOLO_CERIALIZER", ROOT / "target/release/cerializer")
+IS_FULL = "PICCOLO_FULL" in os.environ
+MIB = 1 << 20
+# Seconds that anything may take, on a busy machine too.
+PATIENCE = 120
+
+
+def cluster(count, *flags):
+    return nodes.cluster(PICCOLO, count, ["--shards=1", "--pin=off", *flags])
+
+
+@dataclasses.dataclass
+class Answer:
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    @property
+    def json(self):
+        return json.loads(self.body)
+
+
+class Gateway(contextlib.AbstractContextManager):
+    """Runs inside of `with`, from when the path `awaited` answers."""
+
+    def __init__(self, node, *flags, token=None, awaited="/readyz"):
+        (self.port,) = free_ports(1)
+        self.url, self.token, self.awaited = f"http://127.0.0.1:{self.port}", token, awaited
+        self.flags = [f"--listen=127.0.0.1:{self.port}", *flags]
+        self.flags += [f"--nodes=127.0.0.1:{node.ports['client']}"]
+        self.flags += [f"--token={token}"] if token else []
+
+    def __enter__(self):
+        self.process = subprocess.Popen([CERIALIZER, *self.flags])
+        if not nodes.until(PATIENCE, self.is_up):
+            self.__exit__()
+            raise TimeoutError(f"{self.awaited} does not answer")
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+    def is_up(self):
+        assert self.process.poll() is None, "cerializer has ended"
+        with contextlib.suppress(OSError):
+            return self.ask("GET", self.awaited).status == 200
+
+    @contextlib.contextmanager
+    def open(self, method, path, body=None, **headers):
+        """An answer whose body is not read yet. `If_Match=` stands for the header `If-Match`."""
+        headers = {name.replace("_", "-"): value for name, value in headers.items()}
+        if self.token:
+            headers.setdefault("Authorization", f"Bearer {self.token}")
+        if isinstance(body, dict | list):
+            body = json.dumps(body)
+        door = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        with contextlib.closing(door):
+            door.request(method, path, body, headers)
+            yield door.getresponse()
+
+    def ask(self, method, path, body=None, **headers):
+        with self.open(method, path, body, **headers) as answer:
+            return Answer(answer.status, answer.headers, answer.read())
+
+    def put(self, key, value, **headers):
+        """The tag of what is written."""
+        answer = self.ask("PUT", f"/v1/kv/{key}", value, **headers)
+        assert answer.status in (201, 204), answer
+        return answer.headers["ETag"]
+
+    def get(self, key, **headers):
+        return self.ask("GET", f"/v1/kv/{key}", **headers)
+
+    def batch(self, ops):
+        return self.ask("POST", "/v1/batch", {"ops": ops}).json["results"]
+
+    def resident_bytes_peak(self):
+        status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.split("VmHWM:")[1].split()[0]) << 10
+
+
+def op(name, key, **fields):
+    return {"op": name, "key": key, **fields}
+
+
+def statuses(results):
+    return [result["status"] for result in results]

@@ -1,0 +1,173 @@
+"""/openapi.json describes every answer that is given, and every answer that it describes is."""
+
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import jsonschema_rs
+
+import nodes
+from gateway import IS_FULL, MIB, PATIENCE, Gateway, cluster, op
+
+KEY = "/v1/kv/{key}"
+METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"]
+BODIES = {
+    ("PUT", KEY): "1",
+    ("POST", KEY): "1",
+    ("POST", "/v1/batch"): {"ops": [op("incr", "n"), op("get", "n"), op("get", "none")]},
+    ("POST", "/v1/bulk"): {"key": "imported", "value": "v"},
+    ("POST", "/"): ["PING"],
+    ("POST", "/pipeline"): [["PING"], ["GET"]],
+    ("POST", "/multi-exec"): [["PING"]],
+}
+
+
+def closed(part):
+    """Clients must expect new fields; this test must not."""
+    if not isinstance(part, dict):
+        return part
+    more = {"additionalProperties": False} if "properties" in part else {}
+    return {name: closed(inner) for name, inner in part.items()} | more
+
+
+class Contract:
+    """Checks answers against the description, and notes which of its statuses were seen."""
+
+    def __init__(self, rest):
+        self.api = closed(rest.ask("GET", "/openapi.json").json)
+        self.responses = {
+            (method, path): item[method.lower()]["responses"]
+            for path, item in self.api["paths"].items()
+            for method in METHODS
+            if method.lower() in item
+        }
+        self.unseen = {(*at, status) for at, all_ in self.responses.items() for status in all_}
+
+    def ask(self, rest, method, path, key="k", query=None, **more):
+        query = query or ("op=append" if (method, path) == ("POST", KEY) else "")
+        more.setdefault("body", BODIES.get((method, path)))
+        answer = rest.ask(method, f"{path.format(key=key)}?{query}", **more)
+        response = self.responses[method, path].get(str(answer.status))
+        assert response, f"{method} {path} is not described with {answer}"
+        self.check(response, answer)
+        self.unseen.discard((method, path, str(answer.status)))
+        return answer
+
+    def ask_all(self, rest, **more):
+        with ThreadPoolExecutor(len(self.responses)) as pool:
+            list(pool.map(lambda at: self.ask(rest, *at, **more), self.responses))
+
+    def check(self, response, answer):
+        for name, header in response.get("headers", {}).items():
+            header = self.api["components"]["headers"].get(name, header)
+            assert name in answer.headers or not header.get("required")
+        content = response.get("content")
+        if not content:
+            assert not answer.body
+            return
+        media = content.get(answer.headers.get_content_type(), content.get("*/*"))
+        assert media is not None, answer
+        if "schema" in media:
+            schema = media["schema"] | {"components": self.api["components"]}
+            jsonschema_rs.validate(schema, answer.json)
+
+
+def walk_keys(contract, rest):
+    tag = rest.put("long", "v" * (MIB + 1))
+    for method in ("GET", "HEAD"):
+        contract.ask(rest, method, KEY, "none")
+        contract.ask(rest, method, KEY, "long", Accept="application/json")
+        contract.ask(rest, method, KEY, "long", If_None_Match=tag)
+        for span in ("", "bytes=0-0", "bytes=-0"):
+            contract.ask(rest, method, KEY, "long", Range=span)
+    for method in ("PUT", "PUT", "DELETE", "DELETE"):
+        contract.ask(rest, method, KEY, "brief")
+    contract.ask(rest, "PUT", KEY, body=iter([b"v" * (MIB + 1)]))
+    rest.put("k?ttl=1h", "text", Content_Type="a/b", Content_Encoding="br")
+    contract.ask_all(rest, If_Match='"other"')
+    contract.ask(rest, "POST", KEY, query="op=persist", body="", If_Match=f'"{1:016}"')
+    for key, name in [("k", "incr"), ("k", "getdel"), ("k", "getdel"), ("long", "getdel")]:
+        contract.ask(rest, "POST", KEY, key, f"op={name}", body="")
+
+
+def walk_bad_requests(contract, rest):
+    contract.ask_all(rest, Host="no host")
+    contract.ask_all(rest, Authorization="")
+    contract.ask_all(rest, query="q" * 66_000)
+    contract.ask_all(rest, Padding="p" * 80_000)
+    contract.ask_all(rest, body="0\r\n\r\n", Transfer_Encoding="gzip, chunked")
+    contract.ask_all(rest, Content_Encoding="gzip")
+    contract.ask(rest, "POST", "/", body=["GET"])
+    contract.ask(rest, "POST", "/multi-exec", body=[["GET"]])
+    for path in contract.api["paths"]:
+        allowed = {method for method in METHODS if (method, path) in contract.responses}
+        for method in set(METHODS) - allowed:
+            answer = rest.ask(method, path.format(key="k"))
+            assert (answer.status, set(answer.headers["Allow"].split(", "))) == (405, allowed)
+
+
+def walk_limits(contract, node):
+    with Gateway(node, "--body-timeout=1", "--body-bytes-max=1k") as rest:
+        contract.ask_all(rest, Host="elsewhere.example")
+        for length in (1, 100 * MIB):
+            contract.ask_all(rest, body=None, Content_Length=length)
+        contract.ask(rest, "POST", "/v1/bulk", body={"key": "k", "value": "v" * 2000})
+    with Gateway(node, "--connections-max=1", "--first-byte-timeout=600") as rest:
+        silent = []
+
+        def is_crowded():
+            silent.append(socket.create_connection(("127.0.0.1", rest.port)))
+            return rest.ask("GET", "/livez").status == 503
+
+        assert nodes.until(PATIENCE, is_crowded)
+        contract.ask_all(rest, body=None)
+
+
+def walk_troubled_nodes(contract, node):
+    redis = node.connect()
+    with Gateway(node, "--node-timeout=6") as rest:
+        redis.call("CONFIG", "SET", "maxmemory", 1)
+        assert nodes.until(PATIENCE, lambda: contract.ask(rest, "PUT", KEY).status == 507)
+        contract.ask_all(rest)
+
+        # A request can only time out on a connection that was open when the node stopped.
+        def has_connections_for_all():
+            with ThreadPoolExecutor(8) as pool:
+                list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(8)))
+            metrics = rest.ask("GET", "/metrics").body.decode()
+            return int(metrics.split("\ncerializer_upstream_connections ")[1].split()[0]) >= 8
+
+        assert nodes.until(PATIENCE, has_connections_for_all)
+        node.process.send_signal(signal.SIGSTOP)
+        contract.ask_all(rest)
+        node.process.send_signal(signal.SIGCONT)
+    redis.call("CONFIG", "SET", "requirepass", "unknown")
+    with Gateway(node, awaited="/livez") as rest:
+        contract.ask_all(rest)
+    node.kill()
+    with Gateway(node, awaited="/livez") as rest:
+        contract.ask_all(rest)
+
+
+def test_every_path_and_status_is_as_described():
+    with cluster(1) as (node,), Gateway(node, token="secret") as rest:
+        contract = Contract(rest)
+        print(f"\n{len(contract.unseen)} statuses of {len(contract.responses)} operations")
+        contract.ask_all(rest)
+        walk_keys(contract, rest)
+        walk_bad_requests(contract, rest)
+        walk_limits(contract, node)
+        walk_troubled_nodes(contract, node)
+    assert not contract.unseen, sorted(contract.unseen)
+
+
+def test_schemathesis_finds_nothing(rest, tmp_path):
+    """It prints the seed, and a curl command for whatever it finds."""
+    settings = pathlib.Path(__file__).with_name("schemathesis.toml")
+    command = [pathlib.Path(sys.executable).with_name("schemathesis"), f"--config-file={settings}"]
+    command += ["run", f"{rest.url}/openapi.json", f"--header=Authorization: Bearer {rest.token}"]
+    command += [] if IS_FULL else ["--seed=1", "--max-examples=10"]
+    subprocess.run(command, cwd=tmp_path, check=True)

@@ -1,0 +1,96 @@
+"""Upstash's clients as they are published. Their packages carry READMEs, but no tests.
+
+An example may fail for one reason: it uses a type of value that the nodes do not have.
+"""
+
+import asyncio
+import importlib.metadata
+import inspect
+import re
+
+import pytest
+from upstash_redis import Redis
+from upstash_redis.errors import UpstashError
+
+from examples import MODULES, blocks, run
+from gateway import MIB, ROOT, Gateway, cluster
+
+UNSUPPORTED = (ROOT / "docs/guide/commands.md").read_text().split("## Not supported")[1]
+
+
+@pytest.fixture
+def redis(rest, monkeypatch):
+    monkeypatch.setenv("UPSTASH_REDIS_REST_URL", rest.url)
+    monkeypatch.setenv("UPSTASH_REDIS_REST_TOKEN", rest.token)
+    return Redis.from_env()
+
+
+def assert_unsupported(error):
+    name = re.search(r"unknown command '(\w+)'", error)
+    assert name and name[1].upper() in re.findall(r"\w+", UNSUPPORTED), error
+
+
+def test_the_readme_on_pypi(redis, capsys):
+    readme = importlib.metadata.metadata("upstash-redis").get_payload()
+    for example in (text for language, text in blocks(readme) if language == "python"):
+        names = {"redis": redis}
+        try:
+            exec(example, names)
+            for function in filter(inspect.iscoroutinefunction, names.values()):
+                asyncio.run(function())
+        except UpstashError as error:
+            assert_unsupported(str(error))
+    assert capsys.readouterr().out.splitlines() == ["b"] + ["[True, 2, '2']"] * 3
+
+
+def test_the_readme_on_npm(redis, tmp_path):
+    readme = (MODULES / "@upstash/redis/README.md").read_text()
+    (example,) = (text for _, text in blocks(readme) if "await" in text)
+    done = run("js", re.sub(r"<(UPSTASH_\w+)>", r"process.env.\1", example), tmp_path)
+    assert done.stdout.splitlines()[:1] == ["value"], done.stderr
+    if done.returncode:
+        assert_unsupported(done.stderr)
+
+
+def test_the_client_on_npm(redis, tmp_path):
+    done = run("js", (ROOT / "tests/rest/upstash.mjs").read_text(), tmp_path)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("encoding", ["base64", None])
+def test_values_come_back_to_python(rest, encoding):
+    redis = Redis(rest.url, rest.token, rest_encoding=encoding)
+    values = ["OK", "", "a\r\n\0\U0001f600", 10**30, 0.1 + 0.2]
+    assert redis.mset({f"k{at}": value for at, value in enumerate(values)})
+    assert redis.mget(*(f"k{at}" for at in range(6))) == [*map(str, values), None]
+    assert (redis.get("k0"), redis.ping()) == ("OK", "PONG")
+    with pytest.raises(UpstashError, match="not an integer"):
+        redis.incr("k0")
+    with pytest.raises(UpstashError, match="Bearer"):
+        Redis(rest.url, "wrong").get("k0")
+
+
+def test_bytes_that_are_no_text_come_in_base64(rest):
+    rest.put("k", b"\0\xff")
+    assert rest.ask("POST", "/", ["GET", "k"], Upstash_Encoding="base64").json["result"] == "AP8="
+
+
+def test_no_request_leaves_its_state_to_the_next(rest):
+    refused = [["multi"], ["HELLO", 3], ["CLIENT", "REPLY", "OFF"], ["CONFIG", "GET", "*"]]
+    *errors, last = rest.ask("POST", "/pipeline", [*refused, ["INCR", "n"]]).json
+    assert all("not allowed" in one["error"] for one in errors) and last == {"result": 1}
+    for bad in (["EXEC"], ["GET"], ["NONSENSE"]):
+        assert rest.ask("POST", "/multi-exec", [["INCR", "n"], bad]).status == 400
+    rest.put("long", b"v" * (17 * MIB))
+    assert "16 MiB" in rest.ask("POST", "/", ["GET", "long"]).json["error"]
+    assert rest.ask("POST", "/", ["GET", "n"]).json == {"result": "1"}
+
+
+def test_a_pipeline_that_is_long_both_ways_gets_through(rest):
+    word = "v" * 10_000
+    assert rest.ask("POST", "/pipeline", [["ECHO", word]] * 1200).json == [{"result": word}] * 1200
+
+
+def test_the_password_of_the_nodes_is_said():
+    with cluster(1, "--requirepass=a b") as (node,), Gateway(node, "--node-password=a b") as rest:
+        assert Redis(rest.url, "any").incr("n") == 1

@@ -1,0 +1,24 @@
+// What applications do with @upstash/redis, in each of its modes. Run by test_upstash.py.
+import assert from "node:assert/strict";
+import { Redis } from "@upstash/redis";
+
+for (const responseEncoding of ["base64", false]) {
+  for (const enableAutoPipelining of [true, false]) {
+    const redis = Redis.fromEnv({ responseEncoding, enableAutoPipelining });
+    assert.equal(await redis.flushall(), "OK");
+    for (const value of [{ a: [1, null] }, 1.5, true, "\u{1f600}\r\n", "OK"]) {
+      assert.equal(await redis.set("k", value, { ex: 600 }), "OK");
+      assert.deepEqual(await redis.mget("k", "none"), [value, null]);
+    }
+    assert.equal(await redis.set("k", "other", { nx: true }), null);
+    assert.deepEqual(await redis.keys("*"), ["k"]);
+    assert.deepEqual(await redis.multi().set("n", 1).incr("n").get("n").exec(), ["OK", 2, 2]);
+
+    const [bad, good] = await Promise.allSettled([redis.incr("k"), redis.incr("n")]);
+    assert.match(bad.reason.message, /not an integer/);
+    assert.equal(good.value, 3);
+  }
+}
+
+const stranger = new Redis({ url: process.env.UPSTASH_REDIS_REST_URL, token: "wrong" });
+await assert.rejects(stranger.get("k"), /Bearer/);
