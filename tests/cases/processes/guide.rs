@@ -1,6 +1,6 @@
 //! Every example of the guide does what the guide says: its pages are read, and their commands run.
 //!
-//! `docs/guide/rest.md` has a case of its own, where cerializer is.
+//! The pages on REST are run by `tests/rest/test_guide.py`.
 
 use std::fs;
 use std::net::SocketAddr;
