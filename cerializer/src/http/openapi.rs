@@ -18,9 +18,8 @@ const SOURCE: &str =
 
 const PAGE: &str = include_str!("../../api/docs.html");
 
-/// The page loads nothing from elsewhere, and stands in nobody's frame.
-const POLICY: &str = "default-src 'none'; connect-src 'self'; img-src data:; \
-    script-src 'unsafe-inline'; style-src 'unsafe-inline'; frame-ancestors 'none'";
+/// The part of its policy that a page cannot state itself.
+const POLICY: &str = "frame-ancestors 'none'";
 
 /// What a request may get before its path is looked at.
 const PROBLEMS_OF_ALL: [u16; 5] = [400, 414, 431, 501, 503];

@@ -22,7 +22,8 @@ const EXAMPLE: &str = r#"["SET","k","v"]"#;
 
 /// Commands that change their connection, which the next request gets.
 const OF_A_CONNECTION: &str = "AUTH CLIENT DISCARD EXEC HELLO MONITOR MULTI PSUBSCRIBE PSYNC \
-    PUNSUBSCRIBE QUIT RESET SELECT SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC UNSUBSCRIBE UNWATCH WATCH";
+    PUNSUBSCRIBE QUIT RESET SELECT SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC UNSUBSCRIBE UNWATCH \
+    WATCH";
 
 /// Commands for operators: the token gives keys away, not the nodes or their password.
 const OF_A_NODE: &str = "ACL CLUSTER CONFIG DEBUG SHUTDOWN SLOWLOG";
