@@ -1,162 +1,17 @@
 //! What can go wrong, as `application/problem+json` (RFC 9457).
 
+mod kind;
+
 use hyper::StatusCode;
 use hyper::header::{ALLOW, CONTENT_RANGE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde::Serialize;
 
+pub use self::kind::Kind;
 use super::envelope::{append, json};
 use super::reply::{self, Reply};
 use super::tag;
 
 const MEDIA_TYPE: &str = "application/problem+json";
-
-/// Everything that can go wrong: the closed list of types, `urn:piccolo:problem:` and the word.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
-    /// A parameter or header that makes no sense.
-    BadRequest,
-    /// An empty or broken key.
-    BadKey,
-    /// The token is missing or another one.
-    Unauthorised,
-    /// A page in a browser asks from elsewhere, or the token only reads.
-    Forbidden,
-    /// No such path.
-    NoSuchPath,
-    /// No such key.
-    NoSuchKey,
-    /// The path does not take this method.
-    MethodNotAllowed,
-    /// The value does not fit the JSON envelope.
-    NotAcceptable,
-    /// The body did not come.
-    BodyTimeout,
-    /// A value that is no whole number, or a sum beyond 64 bits.
-    WrongType,
-    /// A body of unstated length that is long.
-    LengthRequired,
-    /// The condition is not met.
-    VersionMismatch,
-    /// The body is too long.
-    BodyTooLarge,
-    /// The path is too long.
-    PathTooLong,
-    /// A body that would have to be unpacked.
-    EncodedBody,
-    /// A `Range` beyond the value.
-    OutOfRange,
-    /// The head is too long, or has too many lines.
-    HeadTooLarge,
-    /// A header that would change what the request means, and is not understood.
-    NotImplemented,
-    /// A node cannot be spoken to.
-    BadGateway,
-    /// No node answers.
-    NoNode,
-    /// Nobody is known to serve the key at the moment.
-    NotServed,
-    /// Too much waits.
-    Busy,
-    /// A node did not answer in time.
-    Timeout,
-    /// Whether the write was executed cannot be told.
-    OutcomeUnknown,
-    /// The cluster is full.
-    OutOfMemory,
-}
-
-impl Kind {
-    /// Every kind.
-    pub const ALL: [Self; 25] = [
-        Self::BadRequest,
-        Self::BadKey,
-        Self::Unauthorised,
-        Self::Forbidden,
-        Self::NoSuchPath,
-        Self::NoSuchKey,
-        Self::MethodNotAllowed,
-        Self::NotAcceptable,
-        Self::BodyTimeout,
-        Self::WrongType,
-        Self::LengthRequired,
-        Self::VersionMismatch,
-        Self::BodyTooLarge,
-        Self::PathTooLong,
-        Self::EncodedBody,
-        Self::OutOfRange,
-        Self::HeadTooLarge,
-        Self::NotImplemented,
-        Self::BadGateway,
-        Self::NoNode,
-        Self::NotServed,
-        Self::Busy,
-        Self::Timeout,
-        Self::OutcomeUnknown,
-        Self::OutOfMemory,
-    ];
-
-    /// Its word and its status.
-    pub fn parts(self) -> (&'static str, StatusCode) {
-        match self {
-            Self::BadRequest => ("bad-request", StatusCode::BAD_REQUEST),
-            Self::BadKey => ("bad-key", StatusCode::BAD_REQUEST),
-            Self::Unauthorised => ("unauthorised", StatusCode::UNAUTHORIZED),
-            Self::Forbidden => ("forbidden", StatusCode::FORBIDDEN),
-            Self::NoSuchPath => ("no-such-path", StatusCode::NOT_FOUND),
-            Self::NoSuchKey => ("no-such-key", StatusCode::NOT_FOUND),
-            Self::MethodNotAllowed => ("method-not-allowed", StatusCode::METHOD_NOT_ALLOWED),
-            Self::NotAcceptable => ("not-acceptable", StatusCode::NOT_ACCEPTABLE),
-            Self::BodyTimeout => ("body-timeout", StatusCode::REQUEST_TIMEOUT),
-            Self::WrongType => ("wrong-type", StatusCode::CONFLICT),
-            Self::LengthRequired => ("length-required", StatusCode::LENGTH_REQUIRED),
-            Self::VersionMismatch => ("version-mismatch", StatusCode::PRECONDITION_FAILED),
-            Self::BodyTooLarge => ("body-too-large", StatusCode::PAYLOAD_TOO_LARGE),
-            Self::PathTooLong => ("path-too-long", StatusCode::URI_TOO_LONG),
-            Self::EncodedBody => ("encoded-body", StatusCode::UNSUPPORTED_MEDIA_TYPE),
-            Self::OutOfRange => ("out-of-range", StatusCode::RANGE_NOT_SATISFIABLE),
-            Self::HeadTooLarge => ("head-too-large", StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
-            Self::NotImplemented => ("not-implemented", StatusCode::NOT_IMPLEMENTED),
-            Self::BadGateway => ("bad-gateway", StatusCode::BAD_GATEWAY),
-            Self::NoNode => ("no-node", StatusCode::SERVICE_UNAVAILABLE),
-            Self::NotServed => ("not-served", StatusCode::SERVICE_UNAVAILABLE),
-            Self::Busy => ("busy", StatusCode::SERVICE_UNAVAILABLE),
-            Self::Timeout => ("timeout", StatusCode::GATEWAY_TIMEOUT),
-            Self::OutcomeUnknown => ("outcome-unknown", StatusCode::GATEWAY_TIMEOUT),
-            Self::OutOfMemory => ("out-of-memory", StatusCode::INSUFFICIENT_STORAGE),
-        }
-    }
-
-    /// In a few words.
-    pub fn title(self) -> &'static str {
-        match self {
-            Self::BadRequest => "The request makes no sense",
-            Self::BadKey => "The path names no key",
-            Self::Unauthorised => "A token is needed",
-            Self::Forbidden => "Not from there",
-            Self::NoSuchPath => "No such path",
-            Self::NoSuchKey => "No such key",
-            Self::MethodNotAllowed => "Another method is needed",
-            Self::NotAcceptable => "The value does not fit JSON",
-            Self::BodyTimeout => "The body did not come",
-            Self::WrongType => "The value does not fit the operation",
-            Self::LengthRequired => "A Content-Length is needed",
-            Self::VersionMismatch => "The condition is not met",
-            Self::BodyTooLarge => "The body is too long",
-            Self::PathTooLong => "The path is too long",
-            Self::EncodedBody => "The body is compressed",
-            Self::OutOfRange => "The value has no such part",
-            Self::HeadTooLarge => "The head is too long",
-            Self::NotImplemented => "Not understood here",
-            Self::BadGateway => "The nodes cannot be spoken to",
-            Self::NoNode => "No node answers",
-            Self::NotServed => "The key is not served at the moment",
-            Self::Busy => "Too much waits",
-            Self::Timeout => "No answer in time",
-            Self::OutcomeUnknown => "The outcome is unknown",
-            Self::OutOfMemory => "The cluster is full",
-        }
-    }
-}
 
 /// One thing that went wrong.
 #[derive(Clone, PartialEq, Eq, Debug)]
