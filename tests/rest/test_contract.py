@@ -2,7 +2,6 @@
 
 import pathlib
 import signal
-import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -115,15 +114,27 @@ def walk_limits(contract, node):
         for length in (1, 100 * MIB):
             contract.ask_all(rest, body=None, Content_Length=length)
         contract.ask(rest, "POST", "/v1/bulk", body={"key": "k", "value": "v" * 2000})
-    with Gateway(node, "--connections-max=1", "--first-byte-timeout=600") as rest:
-        silent = []
+    with Gateway(node, "--connections-max=1") as rest:
+        assert nodes.until(PATIENCE, lambda: walk_crowded(contract, rest))
 
-        def is_crowded():
-            silent.append(socket.create_connection(("127.0.0.1", rest.port)))
-            return rest.ask("GET", "/livez").status == 503
 
-        assert nodes.until(PATIENCE, is_crowded)
+def walk_crowded(contract, rest):
+    """Whether the only connection could be had, and was held meanwhile."""
+    with rest.open("GET", "/livez") as held:
         contract.ask_all(rest, body=None)
+        return held.status == 200
+
+
+def walk_stopped_node(contract, rest, node):
+    """Whether all that can time out has: it takes a connection that is open when the node stops."""
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(16)))
+    contract.ask_all(rest)
+    node.process.send_signal(signal.SIGSTOP)
+    contract.ask_all(rest)
+    node.process.send_signal(signal.SIGCONT)
+    assert nodes.until(PATIENCE, rest.is_up)
+    return all(status != "504" for *_, status in contract.unseen)
 
 
 def walk_troubled_nodes(contract, node):
@@ -132,18 +143,7 @@ def walk_troubled_nodes(contract, node):
         redis.call("CONFIG", "SET", "maxmemory", 1)
         assert nodes.until(PATIENCE, lambda: contract.ask(rest, "PUT", KEY).status == 507)
         contract.ask_all(rest)
-
-        # A request can only time out on a connection that was open when the node stopped.
-        def has_connections_for_all():
-            with ThreadPoolExecutor(8) as pool:
-                list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(8)))
-            metrics = rest.ask("GET", "/metrics").body.decode()
-            return int(metrics.split("\ncerializer_upstream_connections ")[1].split()[0]) >= 8
-
-        assert nodes.until(PATIENCE, has_connections_for_all)
-        node.process.send_signal(signal.SIGSTOP)
-        contract.ask_all(rest)
-        node.process.send_signal(signal.SIGCONT)
+        assert nodes.until(PATIENCE, lambda: walk_stopped_node(contract, rest, node))
     redis.call("CONFIG", "SET", "requirepass", "unknown")
     with Gateway(node, awaited="/livez") as rest:
         contract.ask_all(rest)
