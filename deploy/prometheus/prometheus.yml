@@ -12,21 +12,21 @@ scrape_configs:
   # Every node of the cluster, found by asking any of them. Who joins appears by itself, who leaves
   # or dies goes.
   - job_name: piccolo
-    # Nodes with --admin-token need each of these lines:
-    # authorization: {credentials_file: /etc/piccolo/admin.token}
+    # Nodes with --admin-token need each of these lines; discovery does not default to Bearer.
+    # authorization: {type: Bearer, credentials_file: /etc/piccolo/admin.token}
     http_sd_configs:
       # Admin addresses of a few nodes that are there for good; here those of `piccolo dev`. One
       # would do, as long as it lives: Prometheus keeps the last list of one that does not answer.
       # A node that is in several lists is scraped once.
       - url: http://127.0.0.1:7381/v1/cluster/prometheus-sd
         refresh_interval: 15s
-        # authorization: {credentials_file: /etc/piccolo/admin.token}
+        # authorization: {type: Bearer, credentials_file: /etc/piccolo/admin.token}
       - url: http://127.0.0.1:7391/v1/cluster/prometheus-sd
         refresh_interval: 15s
-        # authorization: {credentials_file: /etc/piccolo/admin.token}
+        # authorization: {type: Bearer, credentials_file: /etc/piccolo/admin.token}
       - url: http://127.0.0.1:7401/v1/cluster/prometheus-sd
         refresh_interval: 15s
-        # authorization: {credentials_file: /etc/piccolo/admin.token}
+        # authorization: {type: Bearer, credentials_file: /etc/piccolo/admin.token}
     relabel_configs:
       # The stable name stands for the node, also when it comes back at another address.
       - source_labels: [node]
