@@ -19,6 +19,8 @@ use self::ports::{Ports, check_free, local};
 use super::deadline::Deadline;
 use super::error::CliError;
 use super::http;
+use super::nodes::Nodes;
+use crate::admin::health::ClusterReply;
 use crate::config::Pin;
 use crate::plural::counted;
 
@@ -211,11 +213,23 @@ impl Cluster {
     fn not_ready(&self, index: usize) -> Option<String> {
         let address = self.children.get(index)?.health.to_string();
         match http::exchange("GET", &address, "/readyz", http::PATIENCE) {
-            Ok(answer) if answer.status == 200 => None,
+            Ok(answer) if answer.status == 200 => {
+                (index + 1 == self.ports.len()).then(|| self.not_heard()).flatten()
+            }
             Ok(answer) => Some(http::detail(&answer.body).unwrap_or_default()),
             Err(CliError::Unreachable { reason, .. }) => Some(reason),
             Err(error) => Some(error.to_string()),
         }
+    }
+
+    /// What the first node has yet to hear of the others: `piccolo status` would tell of it.
+    fn not_heard(&self) -> Option<String> {
+        let first = Nodes::at(&self.ports[0].admin().to_string());
+        let cluster: ClusterReply = http::get(&first, "/v1/cluster", http::PATIENCE).ok()?;
+        let has_room = cluster.nodes.len() >= cluster.copies as usize;
+        let is_short = has_room && cluster.slots_short_of_copies > 0;
+        let is_behind = is_short || cluster.nodes.iter().any(|node| !node.ready);
+        is_behind.then(|| "copies are being counted".to_owned())
     }
 
     fn await_end(&mut self) -> Result<(), End> {
