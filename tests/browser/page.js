@@ -9,6 +9,8 @@ const { execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
+const os = require("node:os");
+const path = require("node:path");
 const { chromium } = require("playwright-core");
 
 const [piccolo, loadgen, folder, ...ports] = process.argv.slice(2);
@@ -26,20 +28,25 @@ const ask = (...words) =>
   JSON.parse(run(piccolo, ...words, "--admin", address(2, "admin"), "-o", "json"));
 
 const children = {};
-process.on("exit", () => Object.values(children).forEach((child) => child.kill("SIGKILL")));
+const data = fs.mkdtempSync(path.join(os.tmpdir(), "piccolo-"));
+process.on("exit", () => {
+  Object.values(children).forEach((child) => child.kill("SIGKILL"));
+  fs.rmSync(data, { recursive: true, maxRetries: 5 });
+});
 
 function start(name, program, words) {
   const log = fs.openSync(`${folder}/${name}.log`, "w");
-  children[name] = spawn(program, words, { stdio: ["ignore", log, log] });
+  children[name] = spawn(path.resolve(program), words, { cwd: folder, stdio: ["ignore", log, log] });
 }
 
 function startNode(number, ...flags) {
   const doors = DOORS.map((door) => `--${door}=${address(number, door)}`);
   const entry = number === 1 ? "--create" : `--join=${address(1, "peer")}`;
-  // So that a move with keys lasts long enough to be paused.
-  const pace = ["--shards=1", "--pin=off", "--move-bytes-per-second=1m"];
+  // Empty slots move at once; a move with keys lasts long enough to be paused.
+  const pace = ["--move-steps-per-second=0", "--move-bytes-per-second=1m"];
   const name = `node-${number}`;
-  start(name, piccolo, ["serve", `--name=${name}`, entry, ...doors, ...pace, ...flags]);
+  const own = [`--name=${name}`, `--data-dir=${data}/${number}`, "--shards=1", "--pin=off"];
+  start(name, piccolo, ["serve", entry, ...own, ...doors, ...pace, ...flags]);
 }
 
 const sees = (page, selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
@@ -52,7 +59,7 @@ async function type(page, label, text) {
 
 async function asksForTheTokenOnceInEachTab(page) {
   fs.writeFileSync(`${folder}/token`, TOKEN);
-  startNode(1, `--admin-token=${folder}/token`);
+  startNode(1, "--admin-token=token");
   [2, 3].forEach((number) => startNode(number));
   run("curl", "-s", "--noproxy", "*", "--retry", "6", "--retry-connrefused", url(1));
   assert((await (await page.goto(url(1))).body()).length < 100_000);
@@ -78,6 +85,8 @@ async function showsThreeMembersAndTheirLoad(page) {
     start(`load-${number}`, loadgen, ["run", address(number, "client"), ...load]);
   }
   await sees(page, "#totals", /3 of 3Operations\/s[23]\d\dWorst p99\d.*Keys20,000/);
+  await sees(page, "#databases", "0 to 1520,000");
+  await sees(page, "#disk", /wellLog[\d.]+\sMiB/);
 }
 
 async function findsKeysAndShowsThemAsText(page) {
@@ -121,6 +130,7 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
   await press(page, "Pause");
   await sees(page, "#moves", "paused");
   await sees(page, "#events", "moves are paused");
+  await sees(page, "#verdict", /OK\s*All is well\.node-4 is not ready/);
   await photograph(page, "light", "light", 1280);
 }
 

@@ -169,7 +169,7 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
         }
         _ if cluster.moves.total.slots_left > 0 || all_answer => "more are being made".to_owned(),
         // They are not copied elsewhere for a restart.
-        _ => "more are made once who is away is back, or `--down-grace` after it went".to_owned(),
+        _ => "more are made when all nodes are back, or after `--down-grace`".to_owned(),
     };
     let text = format!("{} fewer live copies than the {copies} asked for", slots_have(count));
     Some(Grade::Degraded.since(format!("{text}: {why}")))

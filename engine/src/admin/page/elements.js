@@ -56,7 +56,7 @@ const percent = (share) => `${(100 * share).toFixed(1)}%`;
 function bytes(number) {
   const step = Math.min(4, Math.floor(Math.log2(number || 1) / 10));
   const unit = ["B", "KiB", "MiB", "GiB", "TiB"][step];
-  return `${(number / 1024 ** step).toFixed(step ? 1 : 0)} ${unit}`;
+  return `${(number / 1024 ** step).toFixed(step ? 1 : 0)}\u00a0${unit}`;
 }
 
 function latency(micros) {

@@ -49,6 +49,7 @@ function draw() {
   drawRing(seen, chosen, located);
   drawLocated(seen, located);
   drawMoves(seen.cluster.moves);
+  drawDatabases(seen.cluster.nodes);
   drawDisk(seen.cluster.disk);
   drawHistory(seen);
 }

@@ -22,12 +22,13 @@ function drawHealth({ cluster, health }) {
   show("origin", `Cluster ${id}, as ${cluster.seen_by} sees it`);
 }
 
-function drawLoad({ cluster: { nodes, copies }, members }, samples) {
+function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
   const totals = {
     "Nodes up": `${nodes.length} of ${members.length}`,
     "Operations/s": count(samples.at(-1).rate),
     "Worst p99": latency(samples.at(-1).p99),
-    "Keys": count(sum(nodes, (node) => node.keys)),
+    // Nodes tell at different times: a slot that moves may count twice, or not at all.
+    [moves.slots_left ? "Keys, about" : "Keys"]: count(sum(nodes, (node) => node.keys)),
     "Memory": bytes(sum(nodes, (node) => node.memory_used_bytes)),
     "Copies wanted": count(copies),
   };
@@ -106,9 +107,19 @@ function drawDisk(disk) {
 function drawList(id, heads, rows) {
   if (!rows.length) return show(id, html("p", { class: "soft" }, "Nothing so far."));
   const table = (some) => html("table", {}, tableParts(heads, some));
-  const older = rows.slice(LIST_ROWS_SHOWN);
-  const more = html("details", {}, html("summary", {}, `${older.length} older`), table(older));
-  show(id, table(rows.slice(0, LIST_ROWS_SHOWN)), older.length && more);
+  const rest = rows.slice(LIST_ROWS_SHOWN);
+  const more = html("details", {}, html("summary", {}, `${rest.length} more`), table(rest));
+  show(id, table(rows.slice(0, LIST_ROWS_SHOWN)), rest.length && more);
+}
+
+// Nodes tell of those databases that lie whole in one slot; all other keys are spread.
+function drawDatabases(nodes) {
+  const led = ({ name, databases = [] }) => databases.map((database) => ({ ...database, name }));
+  const whole = nodes.flatMap(led).sort((one, other) => one.number - other.number);
+  const spread = Math.max(0, sum(nodes, (of) => of.keys) - sum(whole, (of) => of.keys));
+  const rows = whole.map((of) => [`${of.number}`, count(of.keys), bytes(of.bytes), of.name]);
+  const heads = ["Number", "Keys", "Size", "Led by"];
+  drawList("databases", heads, [["0 to 15", count(spread), "-", "all"], ...rows]);
 }
 
 function drawHistory({ events, slowlog }) {

@@ -21,7 +21,7 @@ const shareOf = (ranges) => sum(ranges, ({ first, last }) => last - first + 1) /
 
 function point(slot, radius) {
   const angle = (2 * Math.PI * slot) / SLOTS;
-  return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`;
+  return `${(radius * Math.sin(angle)).toFixed(5)} ${(-radius * Math.cos(angle)).toFixed(5)}`;
 }
 
 // In two halves: one arc cannot be a whole circle.
