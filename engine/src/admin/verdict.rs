@@ -11,6 +11,9 @@ use crate::plural::{counted, names_and};
 /// Percent of `--max-memory` from which on an operator should know: writes are refused at 100.
 const MEMORY_PERCENT_HIGH: u64 = 90;
 
+/// Slots short of a copy that moves can explain. The loss of a node leaves far more so.
+const MOVING_SLOTS_MAX: u32 = 128;
+
 /// How bad something is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -172,7 +175,14 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
         _ => "more are made when all nodes are back, or after `--down-grace`".to_owned(),
     };
     let text = format!("{} fewer live copies than the {copies} asked for", slots_have(count));
-    Some(Grade::Degraded.since(format!("{text}: {why}")))
+    let grade = if are_only_moving(cluster) { Grade::Ok } else { Grade::Degraded };
+    Some(grade.since(format!("{text}: {why}")))
+}
+
+/// A slot that changes hands may count as short of a copy for a moment, which should wake nobody.
+fn are_only_moving(cluster: &ClusterReply) -> bool {
+    let under_way = cluster.moves.total.slots_left.min(MOVING_SLOTS_MAX);
+    cluster.nodes.len() >= cluster.copies as usize && cluster.slots_short_of_copies <= under_way
 }
 
 /// A node that waits for its share of slots serves every key meanwhile.

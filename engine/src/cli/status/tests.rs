@@ -43,6 +43,16 @@ fn each_state_has_its_word_and_its_exit_code() {
 }
 
 #[test]
+fn the_few_slots_that_change_hands_are_no_trouble() {
+    for (short, left, beginning) in [(3, 5000, "OK"), (3, 0, "DEGRADED"), (5000, 5000, "DEGRADED")]
+    {
+        let mut status = healthy();
+        (status.nodes[0].slots_short_of_copies, status.nodes[0].moves.slots_left) = (short, left);
+        assert!(told(status).starts_with(beginning), "{short} short, {left} left");
+    }
+}
+
+#[test]
 fn on_a_terminal_the_state_has_a_colour() {
     let (_, text) = asked(healthy(), Output::Table, false, true);
     assert!(text.starts_with("\x1b[1;32mOK\x1b[0m: all is well\n"), "{text}");
