@@ -67,6 +67,9 @@ struct Report {
   p99Micros @19 :UInt32;
   connections @20 :UInt32;
   ails @21 :Bool;          # its disk is so bad that others are to lead its slots
+  databases @22 :List(UInt64); # of each whole one with keys that it leads: number less 16, keys,
+                           # bytes
+  lasting @23 :UInt64;     # bytes of `memory` that are never evicted
 }
 
 struct Support {

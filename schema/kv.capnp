@@ -54,6 +54,7 @@ struct Request {
     scan @8 :Scan;
     topology @9 :Void;
   }
+  database @10 :UInt8;         # 0 to 31; other than 0 only where the welcome has feature bit 1
 }
 
 struct Get {

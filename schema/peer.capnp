@@ -64,6 +64,7 @@ struct Request {
   body @4 :Data;           # RESP, whole commands
   fence @5 :UInt32;        # rounds of bounces that the asker has seen for this slot
   patienceMs @6 :UInt16;   # how long from now the asker waits: no use in executing it later
+  database @7 :UInt8;      # in which the commands begin
 
   enum Kind {
     command @0;            # one command of a client

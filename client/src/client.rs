@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::kv::{Condition, Expiry};
 
 use crate::call::{Call, Entry, Outcome, Page, SetHow};
@@ -65,6 +66,7 @@ impl Default for Options {
 #[derive(Debug)]
 pub struct Client {
     options: Options,
+    database: Database,
     seeds: Vec<String>,
     links: BTreeMap<String, Link>,
     ring: Ring,
@@ -97,6 +99,7 @@ impl Client {
         let seeds: Vec<String> = seeds.iter().map(|seed| seed.as_ref().to_owned()).collect();
         let mut client = Self {
             options,
+            database: Database::FIRST,
             seeds,
             links: BTreeMap::new(),
             ring: Ring::default(),
@@ -107,6 +110,11 @@ impl Client {
         client.any_link()?;
         client.learn_ring();
         Ok(client)
+    }
+
+    /// Has all calls from now on mean this database. A node that has no databases refuses them.
+    pub fn select(&mut self, database: Database) {
+        self.database = database;
     }
 
     /// Reads an entry.
@@ -311,8 +319,8 @@ impl Client {
 
     /// The address of an open link to the node that leads the key of `call`, or to any.
     fn link_of(&mut self, call: &Call<'_>) -> Result<String, Error> {
-        let owner =
-            self.ring.owner(call.key).filter(|_| call.is_keyed()).map(|node| node.client.clone());
+        let place = self.ring.owner_at(self.database.home(call.key)).filter(|_| call.is_keyed());
+        let owner = place.map(|place| self.ring.nodes()[place].client.clone());
         if let Some(address) = owner.filter(|address| !self.gone.contains(address)) {
             if self.open(&address).is_ok() {
                 return Ok(address);
@@ -350,12 +358,17 @@ impl Client {
 
     /// Sees to it that there is a link to the node at `address`, and that the node has not hung up.
     fn open(&mut self, address: &str) -> Result<(), Error> {
-        if !self.links.get_mut(address).is_some_and(Link::is_quiet) {
-            self.links.remove(address);
-            let Options { password, name, timeout, .. } = self.options.clone();
-            let link = Link::open(address, Greeting { password, name, pieces: false }, timeout)?;
-            self.links.insert(address.to_owned(), link);
+        if let Some(link) = self.links.get_mut(address)
+            && link.is_quiet()
+            && link.select(self.database).is_ok()
+        {
+            return Ok(());
         }
+        self.links.remove(address);
+        let Options { password, name, timeout, .. } = self.options.clone();
+        let mut link = Link::open(address, Greeting { password, name, pieces: false }, timeout)?;
+        link.select(self.database)?;
+        self.links.insert(address.to_owned(), link);
         Ok(())
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use piccolo_schema::database::Database;
+use piccolo_schema::features::DATABASES;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::kv::{
     self, Answer, Entry, Hello, Item, Malformed, Op, PREFACE, PROTOCOL, Reason, Reply, Request,
@@ -147,6 +149,7 @@ pub enum Broken {
 pub struct Conversation {
     pieces: bool,
     host: Option<Host>,
+    has_databases: bool,
     batch: RequestBatch,
     outbox: Vec<u8>,
     /// Bytes of the outbox that are sent.
@@ -186,6 +189,7 @@ impl Conversation {
         Self {
             pieces,
             host: None,
+            has_databases: false,
             batch: RequestBatch::default(),
             outbox,
             outbox_sent: 0,
@@ -203,6 +207,17 @@ impl Conversation {
     /// What the node has said about itself, once it has.
     pub fn host(&self) -> Option<&Host> {
         self.host.as_ref()
+    }
+
+    /// Has what is asked from now on mean this database. Returns false, and changes nothing, unless
+    /// it is the first one or the node has said in its welcome that it has others.
+    #[must_use]
+    pub fn select(&mut self, database: Database) -> bool {
+        let is_there = self.has_databases || database == Database::FIRST;
+        if is_there {
+            self.batch.select(database);
+        }
+        is_there
     }
 
     /// Requests that wait for their answers.
@@ -237,12 +252,9 @@ impl Conversation {
         let id = self.last_id + 1;
         let request = Request { id, key, op };
         let behind = self.sent_total + (self.outbox.len() - self.outbox_sent) as u64;
+        self.batch.push(&request, &mut self.outbox);
         if let Op::Set(Set { value: Value::Behind(bytes), .. }) = op {
-            self.batch.write(&mut self.outbox);
-            kv::write_request(&request, &mut self.outbox);
             self.owing = u64::from(bytes);
-        } else {
-            self.batch.push(&request, &mut self.outbox);
         }
         self.last_id = id;
         self.waiting_bytes += bytes;
@@ -433,6 +445,7 @@ impl Conversation {
                     cluster: welcome.cluster,
                     value_bytes_max: (welcome.value_bytes_max as usize).min(VALUE_BYTES_MAX),
                 });
+                self.has_databases = welcome.features & DATABASES != 0;
                 take(Event::Welcome);
                 Ok(())
             }

@@ -25,5 +25,6 @@ pub use conversation::{
     Broken, Conversation, Event, Greeting, Host, UNANSWERED_BYTES_MAX, UNANSWERED_MAX, Unasked,
 };
 pub use error::Error;
+pub use piccolo_schema::database::Database;
 pub use piccolo_schema::kv;
 pub use ring::Ring;

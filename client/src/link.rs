@@ -4,6 +4,9 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use piccolo_schema::database::Database;
+use piccolo_schema::kv::Reason;
+
 use crate::call::Call;
 use crate::conversation::{Broken, Conversation, Event, Greeting, Unasked};
 use crate::error::Error;
@@ -76,6 +79,15 @@ impl Link {
             }
         }
         Ok(link)
+    }
+
+    /// Has what is asked from now on mean this database.
+    pub(crate) fn select(&mut self, database: Database) -> Result<(), Error> {
+        if self.conversation.select(database) {
+            return Ok(());
+        }
+        let detail = format!("{} runs a version that has database 0 alone", self.address);
+        Err(Error::Refused { reason: Reason::Malformed, detail })
     }
 
     /// The node's, as it was given.

@@ -6,6 +6,7 @@ mod changes;
 
 use std::ops::Range;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
@@ -13,7 +14,7 @@ use piccolo_schema::time::UnixMillis;
 use crate::lender::Lender;
 use crate::long::Long;
 use crate::store::record::Record;
-use crate::store::{Entry, HELD_BYTES_MIN, KeyHasher, Policy, SlotTable};
+use crate::store::{Entry, HELD_BYTES_MIN, KeyHasher, Policy, Tables};
 
 pub use changes::Changes;
 
@@ -39,7 +40,7 @@ pub struct Lookups {
 /// gets one version.
 #[derive(Debug)]
 pub struct Keyspace<'a> {
-    table: &'a mut SlotTable,
+    tables: &'a mut Tables,
     hasher: KeyHasher,
     now: UnixMillis,
     version: Version,
@@ -54,21 +55,21 @@ pub struct Keyspace<'a> {
     policy: Policy,
     lender: Option<&'a Lender>,
     /// Nearly always `None`, which costs nothing to drop.
-    cleared: Option<Vec<SlotTable>>,
+    cleared: Option<Vec<Tables>>,
 }
 
 impl<'a> Keyspace<'a> {
     /// Opens a slot for one execution. `version` is what its change will get. `changes` takes the
     /// records if anybody follows or listens.
     pub fn new(
-        table: &'a mut SlotTable,
+        tables: &'a mut Tables,
         hasher: KeyHasher,
         now: UnixMillis,
         version: Version,
         changes: Option<&'a mut Changes>,
     ) -> Self {
         Self {
-            table,
+            tables,
             hasher,
             now,
             version,
@@ -118,6 +119,17 @@ impl<'a> Keyspace<'a> {
         *(if reading { &mut self.lookups } else { &mut self.lookups_paused }) = lookups;
     }
 
+    /// The database that keys are looked for in.
+    pub fn database(&self) -> Database {
+        self.tables.database()
+    }
+
+    /// Has keys looked for in this database from now on.
+    #[inline]
+    pub fn select(&mut self, database: Database) {
+        self.tables.select(database);
+    }
+
     /// Bytes of a value at most.
     pub fn value_bytes_max(&self) -> usize {
         self.value_bytes_max
@@ -146,19 +158,19 @@ impl<'a> Keyspace<'a> {
 
     /// Number of entries, those included that have ended but were not met since.
     pub fn len(&self) -> usize {
-        self.table.len()
+        self.tables.open.len()
     }
 
     /// Bytes that the live entry under `key` takes from the allocator, as asked for, its place in
     /// the table left out.
     pub fn entry_bytes(&mut self, key: Key<'_>) -> Option<usize> {
         self.expire(key);
-        self.table.entry_bytes_of(key.hash, key.bytes)
+        self.tables.open.entry_bytes_of(key.hash, key.bytes)
     }
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
+        self.tables.open.is_empty()
     }
 
     /// Entries found expired and deleted.
@@ -174,7 +186,7 @@ impl<'a> Keyspace<'a> {
     /// How often the live entry under `key` was used of late, 3 at most; asking is no use.
     pub fn uses(&mut self, key: Key<'_>) -> Option<u8> {
         self.expire(key);
-        self.table.uses(key.hash, key.bytes)
+        self.tables.open.uses(key.hash, key.bytes)
     }
 
     /// The live entry under `key`, of which a use is counted. One found expired is deleted first,
@@ -191,7 +203,7 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn look(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
         self.expire(key);
-        let entry = self.table.get(key.hash, key.bytes);
+        let entry = self.tables.open.get(key.hash, key.bytes);
         if let Some(lookups) = &mut self.lookups {
             match entry {
                 Some(_) => lookups.hits += 1,
@@ -205,7 +217,7 @@ impl<'a> Keyspace<'a> {
     /// copied.
     #[cold]
     pub fn held(&self, key: Key<'_>) -> Option<&Long> {
-        self.table.held(key.hash, key.bytes)
+        self.tables.open.held(key.hash, key.bytes)
     }
 
     /// Deletes the entry under `key` if it has ended, as a change.
@@ -241,7 +253,7 @@ impl<'a> Keyspace<'a> {
         }
         let entry = Entry { key: key.bytes, value, meta, expires, version: self.version };
         if value.len() < HELD_BYTES_MIN {
-            self.table.put(key.hash, &entry);
+            self.tables.open.put(key.hash, &entry);
         } else {
             self.put_long(key, &entry);
         }
@@ -251,14 +263,14 @@ impl<'a> Keyspace<'a> {
     /// Not in line with what every node does.
     #[inline(never)]
     fn count_use(&mut self, key: Key<'_>) {
-        self.table.count_use(key.hash, key.bytes);
+        self.tables.open.count_use(key.hash, key.bytes);
     }
 
     #[cold]
     fn put_long(&mut self, key: Key<'_>, entry: &Entry<'_>) {
         match self.lender.and_then(|lender| lender.lend(entry.value)) {
-            Some(value) => self.table.put_shared(key.hash, entry, value),
-            None => self.table.put(key.hash, entry),
+            Some(value) => self.tables.open.put_shared(key.hash, entry, value),
+            None => self.tables.open.put(key.hash, entry),
         };
         // The hand goes far to make room for it, and must not take it for that.
         if self.policy.counts_uses() {
@@ -269,7 +281,7 @@ impl<'a> Keyspace<'a> {
     /// Writes an entry, with the metadata of the live one under `key` if there is one.
     pub fn put_value(&mut self, key: Key<'_>, value: &[u8], expires: Option<UnixMillis>) {
         self.expire(key);
-        self.table.put_value(key.hash, key.bytes, value, expires, self.version);
+        self.tables.open.put_value(key.hash, key.bytes, value, expires, self.version);
         self.changed_as_stored(key);
     }
 
@@ -283,7 +295,7 @@ impl<'a> Keyspace<'a> {
         expires: Option<UnixMillis>,
     ) {
         let there = self.look(key).is_some();
-        self.table.put_value(key.hash, key.bytes, value, expires, self.version);
+        self.tables.open.put_value(key.hash, key.bytes, value, expires, self.version);
         if there {
             self.changed_in_part(key, part);
         } else {
@@ -295,7 +307,7 @@ impl<'a> Keyspace<'a> {
     pub fn set_expires(&mut self, key: Key<'_>, expires: Option<UnixMillis>) -> bool {
         let there = self.look(key).is_some();
         if there {
-            self.table.set_expires(key.hash, key.bytes, expires, self.version);
+            self.tables.open.set_expires(key.hash, key.bytes, expires, self.version);
             self.changed_in_part(key, 0..0);
         }
         there
@@ -318,15 +330,16 @@ impl<'a> Keyspace<'a> {
 
     #[inline]
     fn ended(&self, key: Key<'_>) -> bool {
-        self.table.first_expiry().is_some_and(|at| at <= self.now)
+        self.tables.open.first_expiry().is_some_and(|at| at <= self.now)
             && self
-                .table
+                .tables
+                .open
                 .get(key.hash, key.bytes)
                 .is_some_and(|entry| entry.expires.is_some_and(|at| at <= self.now))
     }
 
     fn remove_stored(&mut self, key: Key<'_>) {
-        self.table.remove(key.hash, key.bytes);
+        self.tables.open.remove(key.hash, key.bytes);
         self.changed(key.hash, &Record::Delete(key.bytes));
     }
 }

@@ -120,11 +120,11 @@ fn keys_of_several_slots_are_refused_as_by_a_cluster() {
     let cross = "-CROSSSLOT Keys in request don't hash to the same slot\n";
     for line in ["MGET a b\n", "MSET a 1 b 2\n", "DEL a b\n", "WATCH a b\n"] {
         assert_eq!(at_door(line), cross, "{line}");
-        assert_ne!(told(Door::Client, line), cross, "{line}");
+        assert!(!told(Door::Client, line).starts_with('-'), "{line}");
     }
     for line in ["MSETNX a 1 b 2\n", "RENAME a b\n", "RENAMENX a b\n", "COPY a b\n"] {
         assert_eq!(at_door(line), cross, "{line}");
-        assert_eq!(told(Door::Client, line), cross, "{line}");
+        assert!(told(Door::Client, line).starts_with(cross.trim_end()), "{line}");
     }
     assert_eq!(at_door("MSET {t}a 1 {t}b 2\nMGET {t}a {t}b\n"), "+OK\n*2\n$1\n1\n$1\n2\n");
     assert_eq!(

@@ -9,6 +9,7 @@ use crate::{Member, Question, State};
 
 /// Something for the caller to do, in the order handed out.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "most are heartbeats, which a box would make dearer")]
 pub enum Action {
     /// Send a datagram. It may be lost; the core repeats what matters.
     Send {
@@ -26,6 +27,7 @@ pub enum Action {
 
 /// Something the node should know.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "as for actions")]
 pub enum Event {
     /// This node is in a cluster now. Happens once.
     Entered {

@@ -167,7 +167,7 @@ impl Default for Config {
 }
 
 /// Bytes that a datagram must be allowed to have: the longest claim and its surroundings.
-pub(crate) const DATAGRAM_BYTES_MIN: usize = 1000;
+pub(crate) const DATAGRAM_BYTES_MIN: usize = 1350;
 
 impl Config {
     /// This configuration without Lifeguard: no doubt of itself, no confirmations, as plain SWIM

@@ -71,6 +71,7 @@ impl Gossip {
     }
 
     /// Passes on what a member said.
+    #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     pub(crate) fn hear_beat(&mut self, (address, from): (SocketAddr, NodeId), beat: Beat) {
         // First what may make a question of our own needless.
         if let Some(Answer { sent, epoch }) = beat.answer {
@@ -117,6 +118,7 @@ mod tests {
     const US: NodeId = NodeId(0xa << 120 | 1);
     const OTHER: NodeId = NodeId(0xb << 120 | 1);
 
+    #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     fn question(report: Option<Report>) -> Question {
         Question { sent: Moment(86_400_000_000), asks: true, report }
     }

@@ -1,5 +1,6 @@
 //! How nodes are, as they tell each other with their heartbeats.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::gossip_capnp::report;
 
 /// How a node is, for operators, who may ask any node about all of them. The core carries it, and
@@ -43,6 +44,10 @@ pub struct Report {
     pub ails: bool,
     /// None from a version that does not tell it.
     pub load: Option<Load>,
+    /// Keys and bytes of each whole database; zeros unless the node leads it.
+    pub databases: [(u64, u64); Database::OF_EACH_KIND],
+    /// Bytes of `memory` that are never evicted.
+    pub lasting: u64,
 }
 
 /// What clients asked of a node in the last second.
@@ -62,6 +67,12 @@ impl Report {
     /// Whether its node holds more bytes than it may.
     pub const fn is_full(&self) -> bool {
         self.memory_max > 0 && self.memory > self.memory_max
+    }
+
+    /// Bytes by which a whole database can grow at its node; none without a limit.
+    pub fn room(&self) -> Option<u64> {
+        let taken = if self.evicts { self.lasting } else { self.memory };
+        (self.memory_max > 0).then(|| self.memory_max.saturating_sub(taken))
     }
 
     pub(crate) fn write(self, mut to: report::Builder<'_>) {
@@ -89,11 +100,25 @@ impl Report {
             to.set_p99_micros(load.p99_micros);
             to.set_connections(load.connections);
         }
+        to.set_lasting(self.lasting);
+        let led = (0..).zip(self.databases).filter(|(_, (keys, _))| *keys > 0);
+        let numbers: Vec<u64> = led.flat_map(|(at, (keys, bytes))| [at, keys, bytes]).collect();
+        if !numbers.is_empty() {
+            let mut list = to.init_databases(numbers.len() as u32);
+            (0..).zip(numbers).for_each(|(at, number)| list.set(at, number));
+        }
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
+        let mut databases = [(0, 0); Database::OF_EACH_KIND];
+        let mut numbers = from.get_databases().into_iter().flatten();
+        while let [Some(at), Some(keys), Some(bytes)] = [(); 3].map(|()| numbers.next()) {
+            databases[at as usize % Database::OF_EACH_KIND] = (keys, bytes);
+        }
         Self {
             pauses: from.get_pauses(),
+            databases,
+            lasting: from.get_lasting(),
             ready: from.get_ready(),
             ails: from.get_ails(),
             led: from.get_led(),
@@ -144,6 +169,8 @@ pub(crate) mod tests {
             evicts: true,
             loading: true,
             disk_trouble: u8::MAX,
+            databases: [(u64::MAX, u64::MAX - 1); _],
+            lasting: u64::MAX,
             load: Some(Load {
                 commands_per_second: u32::MAX,
                 p50_micros: u32::MAX - 1,

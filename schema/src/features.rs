@@ -30,4 +30,5 @@ pub const MAKES_ROOM: u64 = 1 << 6;
 pub const ROLL_CALLS: u64 = 1 << 7;
 
 /// What this build can do.
-pub const SPOKEN: u64 = SHORT_HEARTBEATS | SHORT_CURSORS | MAKES_ROOM | ROLL_CALLS;
+pub const SPOKEN: u64 =
+    DATABASES | SCRIPT_TEXTS | SHORT_HEARTBEATS | SHORT_CURSORS | MAKES_ROOM | ROLL_CALLS;

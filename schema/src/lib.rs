@@ -3,6 +3,7 @@
 //! * [`ids`]: the numbers that travel: node, cluster, slot, era, term, version.
 //! * [`time`]: the two kinds of time, always passed in.
 //! * [`key_slot`]: which slot a key belongs to.
+//! * [`database`]: the numbered key spaces.
 //! * [`limits`]: how large anything on the wire may be.
 //! * [`features`]: what a node can do beyond the oldest protocol that it speaks.
 //! * [`framing`]: a byte stream cut into whole messages, incrementally and bounded.
@@ -16,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod arena;
+pub mod database;
 pub mod features;
 pub mod framing;
 pub mod ids;

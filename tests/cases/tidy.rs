@@ -31,7 +31,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("piccolo-gossip", &["piccolo-schema"]),
     ("piccolo-client", &["piccolo-schema"]),
     ("piccolo-program", &[]),
-    ("piccolo-engine", &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-program"]),
+    ("piccolo-script", &[]),
+    (
+        "piccolo-engine",
+        &["piccolo-script", "piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-program"],
+    ),
     ("piccolo-cerializer", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
     ("piccolo-loadgen", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
     (
@@ -66,6 +70,8 @@ const UNSAFE_FILES: &[&str] = &[
     "engine/src/store/buckets.rs",
     "engine/src/store/prefetch.rs",
     "engine/src/store/raw.rs",
+    "script/src/luau/stack.rs",
+    "script/src/luau/state.rs",
 ];
 
 /// Where code is pure: no clock, no socket, no thread. The rest of `engine` is its driver.
@@ -73,6 +79,7 @@ const PURE: &[&str] = &[
     "schema/src/",
     "ring/src/",
     "gossip/src/",
+    "script/src/",
     "engine/src/store/",
     "engine/src/rdb/",
     "engine/src/resp/",

@@ -71,7 +71,8 @@ impl Life {
         self.shards[shard].shard.probe().is_count_right(slot)
     }
 
-    fn contents(&self, slot: Slot) -> u64 {
+    /// A hash of all that this process holds of a slot.
+    pub fn contents(&self, slot: Slot) -> u64 {
         let shard = slot.index() % self.shards.len();
         self.shards[shard].shard.probe().contents(slot)
     }

@@ -37,6 +37,8 @@ pub enum Op {
     Read(usize, u64, Option<u64>),
     /// Whatever is replied, if it is no error.
     Any,
+    /// Whatever is replied, for a case to judge.
+    Heard,
     /// Several registers, as for one.
     ReadMany(Vec<(usize, u64)>),
     /// OK to MULTI, or QUEUED.
@@ -113,6 +115,8 @@ pub struct Client {
     waking: bool,
     /// Connections that ended: (host, commands under way).
     pub lost: Vec<(usize, usize)>,
+    /// The replies that a case judges.
+    pub heard: Vec<Value>,
     /// What DBSIZE said.
     pub sizes: Vec<i64>,
     /// What SCAN told.
@@ -155,6 +159,7 @@ impl World {
             only_reads: false,
             waking: false,
             lost: Vec::new(),
+            heard: Vec::new(),
             sizes: Vec::new(),
             scanned: BTreeSet::new(),
             scan_done: false,
@@ -298,6 +303,9 @@ impl World {
     }
 
     fn judge(&mut self, index: usize, op: &Op, value: Value) {
+        if *op == Op::Heard {
+            return self.clients[index].heard.push(value);
+        }
         let shared = matches!(op, Op::Shared(..));
         if let Value::Error(text) = &value
             && !shared

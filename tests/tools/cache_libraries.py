@@ -2,8 +2,8 @@
 """django-redis, the cache store of Rails and keyv, unmodified, on a store that is full.
 
 Each writes, reads and deletes several times what the store holds (tests/clients/caches), and ends
-at the first error or wrong value. What needs scripts is left out: `incr()` and locks of
-django-redis. Fails unless all get through, and find nearly all that they have just written.
+at the first error or wrong value. Fails unless all get through, and find nearly all that they have
+just written.
 
 Installs django-redis and keyv into --folder. Rails is Debian's: ruby-activesupport and ruby-redis.
 
@@ -11,13 +11,12 @@ Installs django-redis and keyv into --folder. Rails is Debian's: ruby-activesupp
 """
 
 import argparse
-import os
 import subprocess
-import sys
 from pathlib import Path
 
 from goals import Goals
 from nodes import cluster
+from packages import install
 
 PYTHON_PACKAGES = ("django==5.2.20", "django-redis==7.0.0", "redis==8.1.0")
 NODE_PACKAGES = ("keyv@5.6.0", "@keyv/redis@5.1.6")
@@ -27,15 +26,9 @@ LIMIT_MIB = 16
 MISSED_PERCENT_MAX = 2
 
 
-def install(folder):
+def commands(folder):
     """The command of each library."""
-    python = folder / "python/bin/python3"
-    if not python.exists():
-        subprocess.run([sys.executable, "-m", "venv", folder / "python"], check=True)
-    subprocess.run([python, "-m", "pip", "install", "-q", *PYTHON_PACKAGES], check=True)
-    npm = ["npm", "install", "--prefix", folder, "--no-audit", "--no-fund", "--loglevel=error"]
-    subprocess.run([*npm, *NODE_PACKAGES], check=True, stdout=subprocess.DEVNULL)
-    os.environ["NODE_PATH"] = str(folder / "node_modules")
+    python = install(folder, PYTHON_PACKAGES, NODE_PACKAGES)
     return {
         "django-redis": [python, PROGRAMS / "with_django.py"],
         "Rails": ["ruby", PROGRAMS / "with_rails.rb"],
@@ -67,7 +60,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=3000, help="some 16 kB are written in each")
     parser.add_argument("--folder", type=Path, default="target/cache-libraries")
     args, goals = parser.parse_args(), Goals()
-    libraries = install(args.folder.resolve())
+    libraries = commands(args.folder.resolve())
     flags = [f"--max-memory={LIMIT_MIB}m", "--evict=allkeys-lru"]
     for count in args.nodes:
         print(f"nodes: {count}")

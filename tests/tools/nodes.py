@@ -45,10 +45,39 @@ def cluster(piccolo, count, flags=(), inside=()):
                 node.kill()
 
 
+@contextlib.contextmanager
+def joining(seed):
+    """One more node like `seed`, which has just been started."""
+    ports = dict(zip(DOORS, free_ports(len(DOORS)), strict=True))
+    node = Node(seed.program, "newcomer", ports, os.path.dirname(seed.log))
+    try:
+        node.start(seed)
+        yield node
+    finally:
+        node.kill()
+
+
+@contextlib.contextmanager
+def redis_server():
+    """Process and port of one that keeps nothing, with as many databases as a node."""
+    [port] = free_ports(1)
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--databases", "32"]
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        subprocess.Popen([*command, "--save", ""], cwd=folder, stdout=subprocess.PIPE) as process,
+    ):
+        try:
+            next(line for line in process.stdout if b"Ready to accept" in line)
+            yield process, port
+        finally:
+            process.kill()
+
+
 class Node:
     """One `piccolo serve`, which keeps its name and ports when it is started again."""
 
     def __init__(self, command, name, ports, folder):
+        self.program = command
         self.command = [*command, f"--name={name}"]
         self.command += [f"--{door}=127.0.0.1:{port}" for door, port in ports.items()]
         self.name, self.ports, self.process = name, ports, None

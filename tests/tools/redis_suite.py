@@ -23,7 +23,8 @@ from nodes import cluster
 
 HERE = Path(__file__).resolve().parent
 GUIDE = "".join(
-    (HERE.parents[1] / "docs/guide" / page).read_text() for page in ("commands.md", "clients.md")
+    (HERE.parents[1] / "docs/guide" / page).read_text()
+    for page in ("commands.md", "clients.md", "scripts.md")
 )
 UNSUPPORTED = GUIDE.split("## Not supported")[1].split("Nor are there")[0]
 ABSENT = set(re.findall(r"[A-Z][A-Z_-]+", UNSUPPORTED))
@@ -33,7 +34,7 @@ VERSION = "7.0.15"
 UNITS = (
     *("type/string", "type/incr", "keyspace", "expire", "scan", "multi", "protocol", "quit"),
     *("other", "info-command", "introspection", "introspection-2", "pause", "slowlog"),
-    *("latency-monitor", "lazyfree", "querybuf"),
+    *("latency-monitor", "lazyfree", "querybuf", "scripting"),
 )
 OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
 LEFT_OUT = "-needs:repl -needs:debug -needs:save"
@@ -54,7 +55,7 @@ DIFFERENCES = {
     "Empty: nothing is recorded": "LATENCY HISTOGRAM",
     "Always 0: nothing is recorded": "LATENCY RESET",
     "memory that is freed later": "FLUSHDB ASYNC can reclaim|lazy free a stream",
-    "scripting: EVAL": "Test scripts are blocked|COMMAND LIST FILTERBY ACLCAT - list all",
+    "`FUNCTION`, `FCALL` and the debugger": "COMMAND LIST FILTERBY ACLCAT - list all",
     "ZUNIONSTORE": "COMMAND GETKEYS MORE THAN 256 KEYS",
     "SRANDMEMBER": "raw protocol response$",
     "`qbuf` is what waits": "query buffer resized correctly",
@@ -77,6 +78,9 @@ def fetch(folder):
     helper = tree / "tests/test_helper.tcl"
     procedures, rest = helper.read_text().split("# parse arguments\n")
     helper.write_text(f"{procedures}source {{{HERE}/redis_suite.tcl}}\n{rest}")
+    # It tries each script as a function, too, and would wait for ever for one of those.
+    scripting = tree / "tests/unit/scripting.tcl"
+    scripting.write_text(scripting.read_text().replace("is_eval {0 1}", "is_eval {1}"))
     return tree
 
 

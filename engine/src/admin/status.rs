@@ -212,6 +212,22 @@ pub struct NodeHealth {
     pub disk_trouble: Option<DiskState>,
     /// None from a version that does not tell it.
     pub load: Option<NodeLoad>,
+    /// The whole databases with keys that it leads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub databases: Vec<WholeDatabase>,
+}
+
+/// A database that lies in one slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WholeDatabase {
+    /// From 16 to 31.
+    pub number: u8,
+    /// Keys in it.
+    pub keys: u64,
+    /// Bytes of their entries.
+    pub bytes: u64,
+    /// Bytes by which it can grow at the fullest of its nodes; none if they have no limit.
+    pub room_bytes: Option<u64>,
 }
 
 /// What clients asked of a node in the last second.

@@ -38,7 +38,7 @@ pub struct ImportFlags {
         help = "An RDB file, - for standard input, or redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]"
     )]
     pub source: OsString,
-    /// Client address of any node: HOST:PORT, or redis://:PASSWORD@HOST:PORT
+    /// Client address of any node: HOST:PORT, or redis://:PASSWORD@HOST:PORT/DB
     #[arg(
         long,
         env = "PICCOLO_IMPORT_TO",
@@ -47,7 +47,7 @@ pub struct ImportFlags {
         default_value = "127.0.0.1:7379"
     )]
     pub to: String,
-    /// Take the keys of this database of the source [default: 0]
+    /// Take only this database of the source, into that of --to [default: all, each into its own]
     #[arg(long, value_name = "NUMBER")]
     pub database: Option<u64>,
     /// End with exit code 0 even if keys are left out
@@ -77,10 +77,10 @@ pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> 
     let database = from.as_ref().map_or(flags.database, |from| from.database);
     let summary = if let Some(from) = from {
         let server = Server::open(from, patience)?;
-        Target::open(to, patience)?.fill(|target| server.copy(target))?
+        Target::open(to, database, patience)?.fill(|target| server.copy(target))?
     } else {
-        let file = RdbFile::open(flags.source.as_ref(), database.unwrap_or(0))?;
-        Target::open(to, patience)?.fill(|target| file.copy(target))?
+        let file = RdbFile::open(flags.source.as_ref())?;
+        Target::open(to, database, patience)?.fill(|target| file.copy(target))?
     };
     // The keys are there whether or not somebody reads this, and the exit code is about them.
     write!(out, "{summary}").unwrap_or_default();

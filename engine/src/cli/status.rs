@@ -62,6 +62,29 @@ fn draw(survey: &Survey, coloured: bool, out: &mut dyn Write) -> std::io::Result
     for (member, node) in survey.nodes() {
         table.row(row(member, node));
     }
+    table.write(out)?;
+    draw_databases(&cluster.nodes, out)
+}
+
+/// Those that are whole, and so have to fit into one node.
+fn draw_databases(nodes: &[NodeHealth], out: &mut dyn Write) -> std::io::Result<()> {
+    let mut led: Vec<_> =
+        nodes.iter().flat_map(|node| node.databases.iter().map(|led| (led, &node.name))).collect();
+    if led.is_empty() {
+        return Ok(());
+    }
+    led.sort_by_key(|(database, _)| database.number);
+    let mut table = Table::new(&["DATABASE", "LEADER", "KEYS", "MEMORY", "ROOM LEFT"]);
+    for (database, leader) in led {
+        table.row([
+            database.number.to_string(),
+            leader.clone(),
+            database.keys.to_string(),
+            bytes(database.bytes),
+            database.room_bytes.map_or_else(|| "no limit".into(), bytes),
+        ]);
+    }
+    writeln!(out)?;
     table.write(out)
 }
 

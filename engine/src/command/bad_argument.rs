@@ -25,8 +25,7 @@ pub(super) enum BadArgument {
     NoSuchKey,
     #[error("ERR source and destination objects are the same")]
     SameKey,
-    #[error("ERR DB index is out of range")]
-    Database,
+
     #[error("ERR Invalid condition. Use IFEQ or IFNE: digests of values are not supported")]
     Condition,
     #[error(

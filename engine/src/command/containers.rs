@@ -3,10 +3,11 @@
 
 use super::object;
 use super::row::{SUBCOMMANDS, behind, commands};
-use super::spec::Place::{Session, Slot};
+use super::spec::Place::{Session, Slot, Texts};
 use super::spec::SessionCommand::{
     Client, Cluster, Command as CommandDetails, Config, Configure, Help, Latency, Slowlog,
 };
+use super::spec::TextCommand::{Exists, Flush, Kill, Load};
 use super::spec::{Command, Flags, Group, KeySpec};
 
 /// CLIENT
@@ -183,4 +184,19 @@ pub(super) const SLOWLOG: &[Command] = commands! {
         "Return the number of entries in this node's slow log";
     "slowlog|reset" 2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
         "Forget the entries of this node's slow log";
+};
+
+/// SCRIPT
+pub(super) const SCRIPT: &[Command] = commands! {
+    numbers from behind(SLOWLOG);
+    "script|exists" -3 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Exists),
+        "Tell which scripts are known";
+    "script|flush" -2 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Flush),
+        "Forget all scripts, in the whole cluster";
+    "script|help" 2 [LOADING STALE] (0 0 0) Scripting "5.0.0" Session(Help),
+        "Show helpful text about the subcommands";
+    "script|kill" 2 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Kill),
+        "End the scripts that run on this node and have not written";
+    "script|load" 3 [NOSCRIPT STALE] (0 0 0) Scripting "2.6.0" Texts(Load),
+        "Make a script known in the whole cluster";
 };

@@ -1,6 +1,7 @@
 //! COMMAND: what the registry knows, told to clients.
 
 use super::registry::{all, find, find_full};
+use super::script::declared_keys;
 use super::spec::{Command, Flags, Group, Merge, Place, SessionCommand, Sweep};
 use super::{bad_argument::BadArgument, glob};
 use crate::resp::{Args, Reply};
@@ -75,7 +76,8 @@ fn statuses(names: impl Iterator<Item = &'static str>, reply: &mut Reply<'_>) {
 /// Where the keys are, in the form that Redis 7 began: one range that starts at an index.
 fn key_specs(command: &Command, reply: &mut Reply<'_>) {
     let keys = command.keys;
-    if keys.first == 0 {
+    let is_script = matches!(command.place, Place::Script(_));
+    if keys.first == 0 && !is_script {
         return reply.set(0);
     }
     reply.set(1);
@@ -89,17 +91,19 @@ fn key_specs(command: &Command, reply: &mut Reply<'_>) {
     reply.bulk(b"spec");
     reply.map(1);
     reply.bulk(b"index");
-    reply.integer(i64::from(keys.first));
+    reply.integer(if is_script { 2 } else { keys.first.into() });
     reply.bulk(b"find_keys");
     reply.map(2);
     reply.bulk(b"type");
-    reply.bulk(b"range");
+    reply.bulk(if is_script { b"keynum" } else { b"range" });
     reply.bulk(b"spec");
     reply.map(3);
     // Counted from the first key, unless from the end.
     let last = i64::from(keys.last);
     let relative = if last < 0 { last } else { last - i64::from(keys.first) };
-    for (name, value) in [("lastkey", relative), ("keystep", keys.step.into()), ("limit", 0)] {
+    let range = [("lastkey", relative), ("keystep", keys.step.into()), ("limit", 0)];
+    let counted = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
+    for (name, value) in if is_script { counted } else { range } {
         reply.bulk(name.as_bytes());
         reply.integer(value);
     }
@@ -120,14 +124,17 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         Group::String => Some("@string"),
         Group::Connection => Some("@connection"),
         Group::Transactions => Some("@transaction"),
-        Group::Server if matches!(command.place, Place::Sweep(_)) => Some("@keyspace"),
+        Group::Scripting => Some("@scripting"),
+        Group::Server if matches!(command.place, Place::Sweep(_) | Place::Session(S::SwapDb)) => {
+            Some("@keyspace")
+        }
         Group::Cluster if !command.name.starts_with("cluster") => Some("@connection"),
         Group::Server | Group::Cluster | Group::Internal => None,
     };
     let speed = if command.flags.contains(Flags::FAST) { "@fast" } else { "@slow" };
     [
         group,
-        flagged(Flags::READONLY, "@read"),
+        flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
         flagged(Flags::WRITE, "@write"),
         Some(speed),
         // Redis has one in this category that lacks the flag.
@@ -148,7 +155,7 @@ fn tips(command: &Command) -> &'static [&'static str] {
         }
         Place::Split(_, Merge::Values) => &["request_policy:multi_shard"],
         Place::Sweep(Sweep::DbSize) => &["request_policy:all_shards", "response_policy:agg_sum"],
-        Place::Sweep(Sweep::FlushAll) => {
+        Place::Sweep(Sweep::FlushAll | Sweep::FlushDb) => {
             &["request_policy:all_shards", "response_policy:all_succeeded"]
         }
         Place::Sweep(Sweep::Keys) => {
@@ -160,14 +167,16 @@ fn tips(command: &Command) -> &'static [&'static str] {
         Place::Sweep(Sweep::RandomKey) => {
             &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]
         }
-        Place::Slot(_) | Place::Session(_) | Place::Container(_) => tips_by_name(command.name),
+        _ => tips_by_name(command.name),
     }
 }
 
 fn tips_by_name(name: &str) -> &'static [&'static str] {
     match name {
         "ping" => &["request_policy:all_shards", "response_policy:all_succeeded"],
-        "config|set" | "latency|reset" | "slowlog|reset" => {
+        "script|exists" => &["request_policy:all_shards", "response_policy:agg_logical_and"],
+        "script|kill" => &["request_policy:all_shards", "response_policy:one_succeeded"],
+        "config|set" | "script|flush" | "script|load" | "latency|reset" | "slowlog|reset" => {
             &["request_policy:all_nodes", "response_policy:all_succeeded"]
         }
         "wait" | "waitaof" => &["request_policy:all_shards", "response_policy:agg_min"],
@@ -270,14 +279,17 @@ fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
     let Some(command) = command else {
         return reply.error("ERR Invalid command specified");
     };
-    if command.keys.first == 0 {
+    let is_script = matches!(command.place, Place::Script(_));
+    if command.keys.first == 0 && !is_script {
         return reply.error("ERR The command has no key arguments");
     }
     if !command.arity_ok(arguments) {
         return reply.error("ERR Invalid number of arguments specified for command");
     }
-    reply.array(command.keys(arguments).count());
-    for index in command.keys(arguments) {
+    let declared = is_script.then(|| declared_keys(args.get(4), arguments).ok()).flatten();
+    let keys: Vec<usize> = command.keys(arguments).chain(declared.unwrap_or_default()).collect();
+    reply.array(keys.len());
+    for index in keys {
         reply.bulk(args.get(index + 2));
     }
 }

@@ -119,6 +119,17 @@ const OBJECT: &[&str] = &[
     "    <key>.",
 ];
 
+const SCRIPT: &[&str] = &[
+    "EXISTS <sha1> [<sha1> ...]",
+    "    Return for each whether EVALSHA would find it.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Forget all scripts, on every node.",
+    "KILL",
+    "    End the scripts that other shards of this node run, unless they have written.",
+    "LOAD <script>",
+    "    Make a script known on every node, and return its SHA-1.",
+];
+
 const SLOWLOG: &[&str] = &[
     "GET [<count>]",
     "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
@@ -143,6 +154,7 @@ pub fn write(args: &Args<'_>, reply: &mut Reply<'_>) {
         "LATENCY" => LATENCY,
         "MEMORY" => MEMORY,
         "OBJECT" => OBJECT,
+        "SCRIPT" => SCRIPT,
         "SLOWLOG" => SLOWLOG,
         _ => &[],
     };

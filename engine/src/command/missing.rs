@@ -9,7 +9,7 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
     ("bitmap", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit", STRINGS_ALONE),
     (
         "generic",
-        "dump migrate move restore sort sort_ro",
+        "dump migrate restore sort sort_ro",
         "See the commands that there are: COMMAND LIST",
     ),
     (
@@ -39,13 +39,13 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
     ),
     (
         "scripting",
-        "eval eval_ro evalsha evalsha_ro fcall fcall_ro function script",
-        "There are no scripts here: most can be SET with NX or IFEQ, DELIFEQ, INCR, or MULTI",
+        "fcall fcall_ro function",
+        "There are no functions here: see EVAL and SCRIPT LOAD",
     ),
     (
         "server",
         "acl debug failover lolwut module monitor psync replconf replicaof restore-asking role \
-         slaveof swapdb sync",
+         slaveof sync",
         "See the commands that there are: COMMAND LIST",
     ),
     ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),

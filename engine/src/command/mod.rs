@@ -11,8 +11,10 @@ pub mod spec;
 mod bad_argument;
 mod containers;
 mod counters;
+pub(crate) mod databases;
 mod expiry;
 mod failure;
+mod in_slot;
 mod long_double;
 mod many;
 mod missing;
@@ -21,16 +23,19 @@ mod options;
 mod rename;
 mod row;
 pub(crate) mod run;
+pub(crate) mod script;
 mod slot;
 mod strings;
+pub(crate) mod sweep_options;
 mod table;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use failure::Failure;
+pub(crate) use in_slot::WRITTEN_BYTES_MAX;
 pub use missing::missing;
 pub use registry::{all, find, find_full, find_internal, is_told_by_name, resolve, with_key};
-pub use spec::{Command, Handler, Merge, Place, Refuse, SessionCommand, Sweep};
+pub use spec::{Command, Given, Handler, Merge, Place, Refuse, SessionCommand, Sweep, TextCommand};
 
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::Args;

@@ -283,19 +283,19 @@ mod tests {
     use crate::command::find_internal;
     use crate::command::spec::Place;
     use crate::resp::parse::{Limits, Parsed, Parser};
-    use crate::store::{KeyHasher, SlotTable};
+    use crate::store::{KeyHasher, Tables};
     use piccolo_schema::ids::{ClusterId, Term, Version};
     use piccolo_schema::kv::Set;
 
     struct Slot {
-        table: SlotTable,
+        table: Tables,
         seq: u64,
         now: u64,
     }
 
     impl Slot {
         fn new() -> Self {
-            Self { table: SlotTable::default(), seq: 0, now: 1000 }
+            Self { table: Tables::default(), seq: 0, now: 1000 }
         }
 
         fn run(&mut self, op: Op<'_>) -> String {

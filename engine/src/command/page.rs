@@ -35,7 +35,11 @@ const NOTES: &[(&str, &str)] = &[
          node), `slowlog-log-slower-than` (-1 or more), `slowlog-max-len` (up to 16384). Of this \
          node, until it ends.",
     ),
-    ("copy", "`DB 0` alone."),
+    ("copy", "`DB` between the databases 0 to 15."),
+    ("eval", "See [scripts](scripts.md)."),
+    ("move", "Between the databases 0 to 15."),
+    ("script|kill", "It is heard only by a shard that runs no script itself."),
+    ("script|load", "Inside MULTI, or where memory or disk is full, only this node learns it."),
     ("dbsize", "Of the whole cluster."),
     ("delex", "`IFEQ` and `IFNE`; conditions on digests are refused."),
     ("delifeq", "Of Valkey."),
@@ -65,7 +69,7 @@ const NOTES: &[(&str, &str)] = &[
     ("object|refcount", "Always 1; Redis shares small integers."),
     ("ping", "`-LOADING` until the node has found its cluster."),
     ("scan", "A page ends at about 256 KiB of keys, whatever COUNT says."),
-    ("select", "0 alone."),
+    ("select", "0 to 31, at the cluster door 0 to 15: see [databases](databases.md)."),
     ("set", "With all options of Redis 7, and `IFEQ` and `IFNE`."),
     (
         "shutdown",
@@ -101,6 +105,8 @@ not noted is as in Redis 7. Where a command says
 * **cluster door**, it is refused at the client door, as by a Redis that is no cluster. At the
   cluster door a key led elsewhere is answered with `-MOVED`, keys in several slots with
   `-CROSSSLOT` whatever the command, and what asks every slot asks those that the node leads.
+
+In each of the databases 16 to 31 all keys are in one slot.
 ";
 
 /// The page.
@@ -110,6 +116,7 @@ pub fn page() -> String {
         ("Strings", Group::String),
         ("Keys", Group::Generic),
         ("Transactions", Group::Transactions),
+        ("Scripts", Group::Scripting),
         ("Connections", Group::Connection),
         ("Server", Group::Server),
         ("Cluster", Group::Cluster),
@@ -132,7 +139,7 @@ pub fn page() -> String {
     let missing = "\nNor are there, within commands that are there: `CLIENT CACHING` and \
                    `TRACKINGINFO`, `CLUSTER BUMPEPOCH`,\n`LINKS`, `SAVECONFIG` and \
                    `SET-CONFIG-EPOCH`, `COMMAND GETKEYSANDFLAGS`, `LATENCY GRAPH`, and\n\
-                   `MEMORY` other than `USAGE`.\n";
+                   `MEMORY` other than `USAGE`; nor `SCRIPT DEBUG`.\n";
     text.push_str(missing);
     text
 }
@@ -156,13 +163,16 @@ fn write_row(command: &Command, text: &mut String) {
 fn reach(command: &Command) -> Option<&'static str> {
     match command.place {
         Place::Split(..) => Some("Per slot."),
-        Place::Slot(_) if command.keys.last != i8::try_from(command.keys.first).unwrap_or(0) => {
+        Place::Script(_) => Some("One slot."),
+        Place::Slot(_) | Place::Across(_)
+            if command.keys.last != i8::try_from(command.keys.first).unwrap_or(0) =>
+        {
             Some("One slot.")
         }
         Place::Sweep(_) => Some("Every slot."),
         Place::Session(_) if command.name.starts_with("config|") => Some("This node."),
         Place::Session(_) if command.group == Group::Cluster => Some("Cluster door."),
-        Place::Slot(_) | Place::Session(_) | Place::Container(_) => None,
+        _ => None,
     }
 }
 

@@ -264,9 +264,9 @@ mod tests {
             "ERR unknown command 'foo', with args beginning with: 'a' 'b' "
         );
         assert_eq!(
-            refusal(b"Eval x\n"),
-            "ERR unknown command 'Eval', with args beginning with: 'x' There are no scripts here: \
-             most can be SET with NX or IFEQ, DELIFEQ, INCR, or MULTI"
+            refusal(b"Fcall x\n"),
+            "ERR unknown command 'Fcall', with args beginning with: 'x' There are no functions \
+             here: see EVAL and SCRIPT LOAD"
         );
         assert_eq!(refusal(b"GET\n"), "ERR wrong number of arguments for 'get' command");
         assert_eq!(refusal(b"set a\n"), "ERR wrong number of arguments for 'set' command");

@@ -1,8 +1,10 @@
 //! Commands that carry an entry from one key to another of its slot.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
 
-use super::bad_argument::{BadArgument, integer};
+use super::bad_argument::BadArgument;
+use super::databases;
 use super::key_at;
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::{Args, Reply};
@@ -35,19 +37,47 @@ pub(super) fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
 
 pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (from, to) = both(args, keyspace);
-    let replace = match copy_options(args) {
-        Ok(replace) => replace,
-        Err(error) => return error.write(reply),
+    match copy_options(args, keyspace.database()) {
+        Ok((database, replace)) => {
+            copy_to(from, (database, to), replace, keyspace, reply);
+        }
+        Err(text) => reply.error(text),
+    }
+}
+
+pub(super) fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let database = match databases::beside(keyspace.database(), args.get(2)) {
+        Ok(database) => database,
+        Err(text) => return reply.error(text),
     };
-    if from.bytes == to.bytes {
-        return BadArgument::SameKey.write(reply);
+    if copy_to(key, (database, key), false, keyspace, reply) {
+        keyspace.remove(key);
     }
-    let Some(held) = held(from, keyspace) else { return reply.integer(0) };
-    let free = replace || keyspace.get(to).is_none();
-    if free {
-        held.put(to, keyspace);
+}
+
+/// Replies, and returns, whether an entry was copied.
+fn copy_to(
+    from: Key<'_>,
+    (database, to): (Database, Key<'_>),
+    replace: bool,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> bool {
+    let own = keyspace.database();
+    if (own, from.bytes) == (database, to.bytes) {
+        BadArgument::SameKey.write(reply);
+        return false;
     }
-    reply.integer(i64::from(free));
+    let held = held(from, keyspace);
+    keyspace.select(database);
+    let copied = held.filter(|_| replace || keyspace.get(to).is_none());
+    if let Some(entry) = &copied {
+        entry.put(to, keyspace);
+    }
+    keyspace.select(own);
+    reply.integer(copied.is_some().into());
+    copied.is_some()
 }
 
 fn both<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<'a>, Key<'a>) {
@@ -75,22 +105,20 @@ fn held(key: Key<'_>, keyspace: &mut Keyspace<'_>) -> Option<CopiedEntry> {
     })
 }
 
-/// Reads `[DB 0] [REPLACE]` and returns whether what the other key holds may be written over.
-fn copy_options(args: &Args<'_>) -> Result<bool, BadArgument> {
-    let (mut replace, mut index) = (false, 3);
+/// Reads `[DB number] [REPLACE]`: where the other key is, and whether it may be written over.
+fn copy_options(args: &Args<'_>, own: Database) -> Result<(Database, bool), &'static str> {
+    let (mut database, mut replace, mut index) = (own, false, 3);
     while index < args.len() {
         let word = args.get(index);
         if word.eq_ignore_ascii_case(b"replace") {
             replace = true;
         } else if word.eq_ignore_ascii_case(b"db") && index + 1 < args.len() {
             index += 1;
-            if integer(args.get(index))? != 0 {
-                return Err(BadArgument::Database);
-            }
+            database = databases::beside(own, args.get(index))?;
         } else {
-            return Err(BadArgument::Syntax);
+            return Err("ERR syntax error");
         }
         index += 1;
     }
-    Ok(replace)
+    Ok((database, replace))
 }

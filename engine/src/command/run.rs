@@ -1,8 +1,11 @@
 //! Commands executed on the slot that has their keys.
 
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
-use super::{Command, Place};
+use super::script::{Scripts, Terms};
+use super::{Command, Given, Place, in_slot};
 use crate::keyspace::Keyspace;
 use crate::resp::parse::{Limits, Parsed, Parser};
 use crate::resp::reply::{REPLY_BYTES_MAX, Reply};
@@ -16,33 +19,24 @@ pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory
 pub(crate) const NEVER_FITS: &str = "OOM this is longer than the smallest node may hold in one of \
      its shards: its --max-memory divided by its --shards";
 
+/// How what the client has not queued begins in a unit: no client's command can, since these names
+/// are internal.
+const UNANSWERED_HEADS: [&[u8]; 2] = [b"*3\r\n$6\r\nEXPECT\r\n", b"*2\r\n$2\r\nIN\r\n"];
+
 /// Of a transaction nothing is done, for this reason.
 pub(crate) fn discarded(why: &str) -> String {
     format!("EXECABORT Transaction discarded because of: {why}")
 }
 
-/// Runs whole commands on one slot. A unit starts with what it expects; if that does not hold,
-/// its reply is a null and nothing is executed. What needs memory gets the `refusal`, if there is
-/// one. `spans` is memory for their arguments, empty.
-pub(crate) fn run(
-    kind: RequestKind,
-    body: &[u8],
-    refusal: Option<&str>,
-    spans: &mut Vec<Span>,
-    keyspace: &mut Keyspace<'_>,
-    reply: &mut Reply<'_>,
-) {
-    match kind {
-        RequestKind::Command => run_one(body, 0, spans, false, refusal, keyspace, reply),
-        RequestKind::Sweep => run_one(body, 0, spans, true, refusal, keyspace, reply),
-        RequestKind::Unit => {
-            match refusal.filter(|_| any_command(kind, body, Command::needs_memory)) {
-                Some(text) => reply.error(&discarded(text)),
-                None => run_unit(body, spans, keyspace, reply),
-            }
-            0
-        }
-    };
+/// Whole commands that are run on one slot, and what is lent for that.
+pub(crate) struct Execution<'a> {
+    pub(crate) slot: Slot,
+    pub(crate) body: &'a [u8],
+    /// What a command gets that needs memory, if there is none.
+    pub(crate) refusal: Option<&'static str>,
+    /// Memory for arguments.
+    pub(crate) spans: &'a mut Vec<Span>,
+    pub(crate) scripts: &'a mut Scripts,
 }
 
 /// Whether something `holds` for any command of a request.
@@ -68,94 +62,106 @@ pub(crate) fn any_command(
     false
 }
 
-fn run_unit(
-    body: &[u8],
-    spans: &mut Vec<Span>,
-    keyspace: &mut Keyspace<'_>,
-    reply: &mut Reply<'_>,
-) {
-    let (mut at, mut count) = (0, 0);
-    let mut answers = Vec::new();
-    let resp3 = reply.resp3();
-    while at < body.len() {
-        spans.clear();
-        let start = answers.len();
-        let mut answer = Reply::new(&mut answers, resp3);
-        let expectation = body[at..].starts_with(EXPECT_HEAD);
-        let end = run_one(body, at, spans, expectation, None, keyspace, &mut answer);
-        if end <= at {
-            return reply.error("ERR malformed unit");
+impl Execution<'_> {
+    /// A unit starts with what it expects; if that does not hold, its reply is a null and nothing
+    /// is executed.
+    pub(crate) fn run(
+        &mut self,
+        kind: RequestKind,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) {
+        if kind != RequestKind::Unit {
+            self.run_one(0, kind == RequestKind::Sweep, keyspace, reply);
+            return;
         }
-        at = end;
-        if expectation {
-            if &answers[start..] != b":1\r\n" {
-                return reply.null_array();
+        match self.refusal.filter(|_| any_command(kind, self.body, Command::needs_memory)) {
+            Some(text) => reply.error(&discarded(text)),
+            None => self.run_unit(keyspace, reply),
+        }
+    }
+
+    fn run_unit(&mut self, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+        let (mut at, mut count) = (0, 0);
+        let mut answers = Vec::new();
+        let resp3 = reply.resp3();
+        while at < self.body.len() {
+            self.spans.clear();
+            let start = answers.len();
+            let mut answer = Reply::new(&mut answers, resp3);
+            let expectation = UNANSWERED_HEADS.iter().any(|head| self.body[at..].starts_with(head));
+            let end = self.run_one(at, expectation, keyspace, &mut answer);
+            if end <= at {
+                return reply.error("ERR malformed unit");
             }
-            answers.truncate(start);
-        } else {
-            count += 1;
-            if answers.len() > REPLY_BYTES_MAX {
+            at = end;
+            if expectation {
+                if &answers[start..] != b":1\r\n" {
+                    return reply.null_array();
+                }
                 answers.truncate(start);
-                Reply::new(&mut answers, resp3).too_long(REPLY_BYTES_MAX);
+            } else {
+                count += 1;
+                if answers.len() > REPLY_BYTES_MAX {
+                    answers.truncate(start);
+                    Reply::new(&mut answers, resp3).too_long(REPLY_BYTES_MAX);
+                }
             }
         }
+        reply.array(count);
+        reply.raw(&answers);
     }
-    reply.array(count);
-    reply.raw(&answers);
-}
 
-/// How an expectation begins in a unit: no client's command can, since its name is internal.
-pub(crate) const EXPECT_HEAD: &[u8] = b"*3\r\n$6\r\nEXPECT\r\n";
-
-/// Runs the command at `at` and returns where it ends; `at` itself if there is none.
-fn run_one(
-    body: &[u8],
-    at: usize,
-    spans: &mut Vec<Span>,
-    internal: bool,
-    refusal: Option<&str>,
-    keyspace: &mut Keyspace<'_>,
-    reply: &mut Reply<'_>,
-) -> usize {
-    let Ok(Parsed::Command { end, .. }) = Parser::new(Limits::default()).next(body, at, spans)
-    else {
-        reply.error("ERR malformed request");
-        return at;
-    };
-    let args = Args::new(body, spans);
-    let name = args.get(0);
-    let command = if internal {
-        super::find_internal(name).filter(|command| command.arity_ok(args.len()))
-    } else {
-        // Again, though the asker has done so: it may be of another build, or no friend.
-        super::resolve(&args).ok()
-    };
-    let refusal = refusal.filter(|_| command.is_some_and(Command::needs_memory));
-    match (command, refusal) {
-        (Some(_), Some(text)) => reply.error(text),
-        (Some(command), None) => {
-            keyspace.set_reading(!command.is_write());
-            run_command(command, &args, false, keyspace, reply);
+    /// Runs the command at `at` and returns where it ends; `at` itself if there is none.
+    fn run_one(
+        &mut self,
+        at: usize,
+        internal: bool,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> usize {
+        let Self { slot, body, refusal, ref mut spans, ref mut scripts } = *self;
+        let Ok(Parsed::Command { end, .. }) = Parser::new(Limits::default()).next(body, at, spans)
+        else {
+            reply.error("ERR malformed request");
+            return at;
+        };
+        let args = Args::new(body, spans);
+        let name = args.get(0);
+        let command = if internal {
+            super::find_internal(name).filter(|command| command.arity_ok(args.len()))
+        } else {
+            // Again, though the asker has done so: it may be of another build, or no friend.
+            super::resolve(&args).ok()
+        };
+        match (command, refusal) {
+            (Some(command), Some(text)) if command.needs_memory() => reply.error(text),
+            (Some(command @ Command { place: Place::Script(Given::Text), .. }), _) => {
+                let terms = Terms { slot: Some(slot), only_reads: !command.is_write(), refusal };
+                scripts.run(args.get(1), &args, terms, keyspace, reply);
+            }
+            (Some(command), _) => {
+                if keyspace.database() == Database::SCRIPTS && command.name == "slot.clear" {
+                    scripts.forget();
+                }
+                in_slot::run(command, &args, &mut scripts.draws, keyspace, reply);
+            }
+            (None, _) => reply.error("ERR malformed request"),
         }
-        (None, _) => reply.error("ERR malformed request"),
+        end
     }
-    end
 }
 
-/// Runs one command on its slot.
+/// Runs a plain command on its slot.
 #[inline]
 pub(crate) fn run_command(
     command: &Command,
     args: &Args<'_>,
-    full: bool,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) {
     let (Place::Slot(handler) | Place::Split(handler, _)) = command.place else {
         return reply.error("ERR malformed request");
     };
-    if full && command.needs_memory() {
-        return reply.error(OUT_OF_MEMORY);
-    }
     handler(args, keyspace, reply);
 }

@@ -3,9 +3,12 @@
 use piccolo_schema::limits::FRAME_BYTES_AIM;
 
 use super::bad_argument::BadArgument;
+use super::databases;
+use super::sweep_options::ScanOptions;
 use super::{glob, key_at};
 use crate::keyspace::Keyspace;
 use crate::resp::{Args, Reply, number};
+use crate::store::WALK_BITS;
 
 /// Entries that one step of a SCAN looks at, at most, whatever COUNT asks for: about a
 /// millisecond of work.
@@ -45,18 +48,28 @@ pub(super) fn count(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply
 /// at the end, and the keys.
 pub(super) fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let Some(scan) = ScanStep::parse(args) else { return BadArgument::Syntax.write(reply) };
-    let mut found = Found::default();
-    let next = keyspace.walk(scan.from, scan.entries_max, |_, key| {
-        if scan.strings && scan.pattern.is_none_or(|pattern| glob::matches(pattern, key)) {
-            found.push(key);
-        }
-        found.bulks.len() < SCAN_BYTES_MAX
-    });
+    let (next, found) = scan.take(keyspace);
     reply.array(2);
     match next {
         Some(hash) => reply.bulk(itoa::Buffer::new().format(hash).as_bytes()),
         None => reply.null(),
     }
+    found.write(reply);
+}
+
+/// SCAN of a database that lies whole in this slot: its cursor is the top bits of a hash.
+pub(super) fn scan_whole(
+    options: &ScanOptions<'_>,
+    keyspace: &Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    const STEP: u64 = 1 << (u64::BITS - WALK_BITS);
+    let from = options.cursor.checked_mul(STEP);
+    let scan =
+        from.and_then(|from| ScanStep::new(from, options.count, options.filter.iter().copied()));
+    let (next, found) = scan.map(|scan| scan.take(keyspace)).unwrap_or_default();
+    reply.array(2);
+    reply.bulk(itoa::Buffer::new().format(next.unwrap_or(0) / STEP).as_bytes());
     found.write(reply);
 }
 
@@ -79,6 +92,11 @@ pub(super) fn random(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     let Some(seed) = number::parse_u64(args.get(1)) else {
         return BadArgument::Integer.write(reply);
     };
+    key_behind(seed, keyspace, reply);
+}
+
+/// Replies the key whose hash follows a number.
+pub(super) fn key_behind(seed: u64, keyspace: &Keyspace<'_>, reply: &mut Reply<'_>) {
     let mut chosen = None;
     for from in [seed, 0] {
         keyspace.walk(from, usize::MAX, |_, key| {
@@ -102,6 +120,18 @@ pub(super) fn clear(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply
     reply.ok();
 }
 
+/// `SLOT.CLEARALL`
+pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    keyspace.clear_all();
+    reply.ok();
+}
+
+/// `IN database`: 1, as an expectation that holds.
+pub(super) fn select(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let selected = databases::named(args.get(1)).map(|database| keyspace.select(database));
+    reply.integer(selected.is_ok().into());
+}
+
 fn version_of(args: &Args<'_>, keyspace: &mut Keyspace<'_>) -> u64 {
     keyspace.get(key_at(args, keyspace, 1)).map_or(0, |entry| entry.version.packed())
 }
@@ -118,10 +148,14 @@ impl<'a> ScanStep<'a> {
     fn parse(args: &Args<'a>) -> Option<Self> {
         let from = number::parse_u64(args.get(1))?;
         let count = usize::try_from(number::parse_u64(args.get(2))?).ok()?;
+        Self::new(from, count, args.iter().skip(3))
+    }
+
+    fn new(from: u64, count: usize, mut filter: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
         let entries_max = count.clamp(1, SCAN_ENTRIES_MAX);
         let mut scan = Self { from, entries_max, pattern: None, strings: true };
-        for index in (3..args.len()).step_by(2) {
-            let (word, operand) = (args.get(index), args.iter().nth(index + 1)?);
+        while let Some(word) = filter.next() {
+            let operand = filter.next()?;
             if word.eq_ignore_ascii_case(b"match") {
                 scan.pattern = Some(operand);
             } else if word.eq_ignore_ascii_case(b"type") {
@@ -131,6 +165,18 @@ impl<'a> ScanStep<'a> {
             }
         }
         Some(scan)
+    }
+
+    /// The hash to go on from, and the keys.
+    fn take(&self, keyspace: &Keyspace<'_>) -> (Option<u64>, Found) {
+        let mut found = Found::default();
+        let next = keyspace.walk(self.from, self.entries_max, |_, key| {
+            if self.strings && self.pattern.is_none_or(|pattern| glob::matches(pattern, key)) {
+                found.push(key);
+            }
+            found.bulks.len() < SCAN_BYTES_MAX
+        });
+        (next, found)
     }
 }
 

@@ -38,12 +38,37 @@ pub enum Place {
     /// Its keys may lie in several slots: it is cut into one command per slot, each executed
     /// there; the replies are merged.
     Split(Handler, Merge),
+    /// As [`Self::Slot`], and it may reach into another database there.
+    Across(Handler),
+    /// A script: in the slot of the keys that it declares, or of the first that it uses.
+    Script(Given),
+    /// About the texts of scripts.
+    Texts(TextCommand),
     /// By the shard that holds the connection.
     Session(SessionCommand),
     /// By asking every slot.
     Sweep(Sweep),
     /// Its first argument names one of these; COMMAND alone may stand without.
     Container(&'static [Command]),
+}
+
+/// How a client says which script it means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Given {
+    /// EVAL
+    Text,
+    /// EVALSHA
+    Name,
+}
+
+/// The subcommands of SCRIPT.
+#[expect(missing_docs, reason = "each is the subcommand of the same name")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TextCommand {
+    Load,
+    Exists,
+    Flush,
+    Kill,
 }
 
 /// How the replies to the parts of a [`Place::Split`] become one.
@@ -66,6 +91,7 @@ pub enum SessionCommand {
     Hello,
     Auth,
     Select,
+    SwapDb,
     Quit,
     Reset,
     Client,
@@ -104,6 +130,8 @@ pub enum Sweep {
     /// `SLOT.RANDOM` of a random slot that is not empty.
     RandomKey,
     /// `SLOT.CLEAR`.
+    FlushDb,
+    /// `SLOT.CLEARALL`.
     FlushAll,
 }
 
@@ -132,9 +160,25 @@ impl Flags {
     pub const ADMIN: Self = Self(1 << 8);
     /// Not in a transaction.
     pub const NO_MULTI: Self = Self(1 << 9);
+    /// Not shown to who monitors a Redis.
+    pub const SKIP_MONITOR: Self = Self(1 << 10);
+    /// May have no keys.
+    pub const NO_MANDATORY_KEYS: Self = Self(1 << 11);
+    /// An argument says which others are keys.
+    pub const MOVABLEKEYS: Self = Self(1 << 12);
+    /// All that EVAL and its like have in common.
+    pub const SCRIPT: Self = Self(
+        Self::NOSCRIPT.0
+            | Self::STALE.0
+            | Self::SKIP_MONITOR.0
+            | Self::NO_MANDATORY_KEYS.0
+            | Self::MOVABLEKEYS.0,
+    );
     /// Can block a server that holds much, or tells much about it. Not one of the flags, but the
     /// category `@dangerous`.
-    pub const DANGEROUS: Self = Self(1 << 10);
+    pub const DANGEROUS: Self = Self(1 << 13);
+    /// Is treated as a write, though clients are not told that it is one.
+    pub const MAY_WRITE: Self = Self(1 << 14);
 
     /// Whether all of `flags` are among these.
     #[inline]
@@ -144,9 +188,20 @@ impl Flags {
 
     /// The names of these.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        const NAMES: [&str; 10] = [
-            "write", "readonly", "denyoom", "noscript", "loading", "stale", "fast", "no_auth",
-            "admin", "no_multi",
+        const NAMES: [&str; 13] = [
+            "write",
+            "readonly",
+            "denyoom",
+            "noscript",
+            "loading",
+            "stale",
+            "fast",
+            "no_auth",
+            "admin",
+            "no_multi",
+            "skip_monitor",
+            "no_mandatory_keys",
+            "movablekeys",
         ];
         NAMES.into_iter().enumerate().filter(move |(bit, _)| self.0 >> bit & 1 == 1).map(|(_, n)| n)
     }
@@ -176,6 +231,8 @@ pub enum Group {
     Server,
     /// MULTI and what belongs to it.
     Transactions,
+    /// Scripts.
+    Scripting,
     /// What only clients of Redis Cluster ask.
     Cluster,
     /// Commands between shards, which no client can send.
@@ -191,6 +248,7 @@ impl Group {
             Self::Connection => "connection",
             Self::Server => "server",
             Self::Transactions => "transactions",
+            Self::Scripting => "scripting",
             Self::Cluster => "cluster",
             Self::Internal => "internal",
         }
@@ -229,7 +287,7 @@ impl Command {
     pub fn subcommands(&self) -> &'static [Command] {
         match self.place {
             Place::Container(subcommands) => subcommands,
-            Place::Slot(_) | Place::Split(..) | Place::Session(_) | Place::Sweep(_) => &[],
+            _ => &[],
         }
     }
 
@@ -249,7 +307,7 @@ impl Command {
     /// Whether it may change keys.
     #[inline]
     pub fn is_write(&self) -> bool {
-        self.flags.contains(Flags::WRITE)
+        self.flags.0 & (Flags::WRITE.0 | Flags::MAY_WRITE.0) != 0
     }
 
     /// Whether a transaction refuses it when it is queued: it is about the connection, or about
@@ -257,6 +315,7 @@ impl Command {
     pub fn stands_alone(&self) -> bool {
         use SessionCommand as C;
         self.flags.contains(Flags::NO_MULTI)
+            || matches!(self.place, Place::Texts(TextCommand::Flush | TextCommand::Kill))
             || matches!(
                 self.place,
                 Place::Session(

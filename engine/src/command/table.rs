@@ -2,13 +2,14 @@
 //! from which clients learn how to route.
 
 use super::row::{SUBCOMMANDS, behind, commands};
+use super::spec::Given::{Name, Text};
 use super::spec::Merge::{Ok, Sum, Values};
-use super::spec::Place::{Container, Session, Slot, Split};
+use super::spec::Place::{Across, Container, Script, Session, Slot, Split};
 use super::spec::SessionCommand::{
     Asking, Auth, Discard, Echo, Exec, Hello, Info, LastSave, Multi, Ping, Quit, Readonly,
-    Readwrite, Reset, Select, Shutdown, Time, Unwatch, Wait, WaitAof, Watch,
+    Readwrite, Reset, Select, Shutdown, SwapDb, Time, Unwatch, Wait, WaitAof, Watch,
 };
-use super::spec::Sweep::{DbSize, FlushAll, Keys, RandomKey, Scan};
+use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::spec::{Command, Flags, Group, KeySpec, Place};
 use super::{containers, counters, expiry, many, native, rename, slot, strings};
 
@@ -91,8 +92,10 @@ pub(super) const CLIENT: &[Command] = commands! {
         "Rename a key";
     "renamenx" 3 [WRITE FAST] (1 2 1) Generic "1.0.0" Slot(rename::renamenx),
         "Rename a key, only if the new key does not exist";
-    "copy" -3 [WRITE DENYOOM] (1 2 1) Generic "6.2.0" Slot(rename::copy),
+    "copy" -3 [WRITE DENYOOM] (1 2 1) Generic "6.2.0" Across(rename::copy),
         "Copy a key";
+    "move" 3 [WRITE FAST] (1 1 1) Generic "1.0.0" Across(rename::move_key),
+        "Move a key to another database";
     "object" -2 [] (0 0 0) Generic "2.2.3" Container(containers::OBJECT),
         "A container for object introspection commands";
     "wait" 3 [NOSCRIPT] (0 0 0) Generic "3.0.0" Session(Wait),
@@ -110,9 +113,21 @@ pub(super) const CLIENT: &[Command] = commands! {
     "randomkey" 1 [READONLY] (0 0 0) Generic "1.0.0" Place::Sweep(RandomKey),
         "Return a random key from the keyspace";
     "flushall" -1 [WRITE DANGEROUS] (0 0 0) Server "1.0.0" Place::Sweep(FlushAll),
-        "Remove all keys";
-    "flushdb" -1 [WRITE DANGEROUS] (0 0 0) Server "1.0.0" Place::Sweep(FlushAll),
-        "Remove all keys";
+        "Remove all keys of all databases";
+    "flushdb" -1 [WRITE DANGEROUS] (0 0 0) Server "1.0.0" Place::Sweep(FlushDb),
+        "Remove all keys of the selected database";
+    "swapdb" 3 [WRITE FAST DANGEROUS] (0 0 0) Server "4.0.0" Session(SwapDb),
+        "Refused, as in a Redis Cluster";
+    "eval" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Text),
+        "Run a Lua script";
+    "eval_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Text),
+        "Run a Lua script that only reads";
+    "evalsha" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Name),
+        "Run a Lua script by its SHA-1";
+    "evalsha_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Name),
+        "Run a Lua script that only reads, by its SHA-1";
+    "script" -2 [] (0 0 0) Scripting "2.6.0" Container(containers::SCRIPT),
+        "A container for commands about Lua scripts";
     "ping" -1 [FAST] (0 0 0) Connection "1.0.0" Session(Ping),
         "Ping the server";
     "echo" 2 [LOADING STALE FAST] (0 0 0) Connection "1.0.0" Session(Echo),
@@ -183,7 +198,11 @@ pub(super) const INTERNAL: &[Command] = commands! {
     "slot.random" 2 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::random),
         "A random key of a slot";
     "slot.clear" 1 [WRITE] (0 0 0) Internal "0.1.0" Slot(slot::clear),
-        "Remove all keys of a slot";
+        "Remove the keys of a slot in one database";
+    "slot.clearall" 1 [WRITE] (0 0 0) Internal "0.2.0" Slot(slot::clear_all),
+        "Remove the keys of a slot in all databases";
+    "in" 2 [READONLY FAST] (0 0 0) Internal "0.2.0" Slot(slot::select),
+        "What follows in a unit is of another database";
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, or all of it but its value";
     "n.set" 6 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::set),

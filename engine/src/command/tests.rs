@@ -7,7 +7,7 @@ use slot::{Slot, slot};
 
 use super::*;
 use crate::keyspace::Changes;
-use crate::store::{SlotTable, record};
+use crate::store::{Tables, record};
 
 #[test]
 fn conditions_of_set_compare_the_value() {
@@ -284,7 +284,7 @@ fn a_copy_leaves_what_it_copies() {
         ("COPY a b REPLACE DB 0", ":1"),
         ("MGET a b", "*2 $3 one $3 one"),
         ("COPY a a", "-ERR source and destination objects are the same"),
-        ("COPY a b DB 1", "-ERR DB index is out of range"),
+        ("COPY a b DB 32", "-ERR DB index is out of range"),
         ("COPY a b DB x", "-ERR value is not an integer or out of range"),
         ("COPY a b DB", "-ERR syntax error"),
         ("COPY a b OVER", "-ERR syntax error"),
@@ -453,7 +453,7 @@ fn a_cleared_slot_hands_over_what_it_held() {
     let mut slot = slot();
     slot.all(&[("MSET a 1 b 2", "+OK"), ("SLOT.CLEAR", "+OK"), ("SLOT.COUNT", ":0")]);
     slot.all(&[("SLOT.CLEAR", "+OK")]);
-    let kept: Vec<_> = slot.cleared.iter().map(SlotTable::len).collect();
+    let kept: Vec<_> = slot.cleared.iter().map(Tables::len).collect();
     assert_eq!(kept, [2]);
 }
 

@@ -113,6 +113,10 @@ pub struct Settings {
     #[arg(long, env = "PICCOLO_DOWN_GRACE", value_name = "SECONDS",
           value_parser = whole::<u64>("seconds without a unit, from 1 to 3600, such as 30"))]
     pub down_grace: Option<u64>,
+    /// Milliseconds after which a script is ended; 0 runs none [default: 2000]
+    #[arg(long, env = "PICCOLO_SCRIPT_TIME_MAX", value_name = "MILLIS",
+          value_parser = whole::<u64>("milliseconds without a unit, up to 60000, such as 2000"))]
+    pub script_time_max: Option<u64>,
     /// Slots that the node moves to others at once at most [default: 64 for each shard]
     #[arg(long, env = "PICCOLO_MOVE_SLOTS_MAX", value_name = "N",
           value_parser = whole::<u32>("slots, from 1 to 16384, such as 64"))]
@@ -173,6 +177,7 @@ impl Settings {
             weight: self.weight.or(lower.weight),
             drain: self.drain.or(lower.drain),
             down_grace: self.down_grace.or(lower.down_grace),
+            script_time_max: self.script_time_max.or(lower.script_time_max),
             move_slots_max: self.move_slots_max.or(lower.move_slots_max),
             move_bytes_per_second: self.move_bytes_per_second.or(lower.move_bytes_per_second),
             move_steps_per_second: self.move_steps_per_second.or(lower.move_steps_per_second),

@@ -113,6 +113,8 @@ pub struct Config {
     /// How long a dead node keeps its place on the ring, 1 s to an hour. Default 30 s: longer
     /// than a restart, so that a restart moves no keys.
     pub down_grace: Duration,
+    /// After this a script is ended; with zero none is run.
+    pub script_time_max: Duration,
     /// What moving slots may take. Default: 64 slots at once for each shard, and no limit of bytes:
     /// moves end soon, and clients go before them anyway.
     pub moves: MoveBudget,

@@ -57,6 +57,7 @@ impl Config {
             ("weight", number(self.weight.into())),
             ("drain", number(self.drain.as_secs())),
             ("down-grace", number(self.down_grace.as_secs())),
+            ("script-time-max", number(self.script_time_max.as_millis() as u64)),
             ("move-slots-max", number(self.moves.slots_max.into())),
             ("move-bytes-per-second", text(&ByteCount(self.moves.bytes_per_second))),
             ("move-steps-per-second", number(self.moves.steps_per_second)),

@@ -186,6 +186,7 @@ fn numbers_have_their_range() {
         "--drain 3601",
         "--down-grace 0",
         "--down-grace 3601",
+        "--script-time-max 60001",
         "--clients-max 0",
         "--clients-max 1000001",
         "--max-memory 512",
@@ -292,7 +293,7 @@ fn a_printed_configuration_gives_the_same_one() {
          --admin 127.0.0.1:3 --advertise-client 10.0.0.1:4 --advertise-peer 10.0.0.1:5 \
          --pin 0,3 --max-memory 1500k --value-bytes-max 1m --zone r1 --weight 3 --drain 5 \
          --evict allkeys-LRU --down-grace 6 --clients-max 7 --log-level debug --move-slots-max 8 \
-         --move-bytes-per-second 50m --move-steps-per-second 0",
+         --move-bytes-per-second 50m --move-steps-per-second 0 --script-time-max 9",
         "--create --admin 0.0.0.0:3 --admin-token t",
         "--create --admin 0.0.0.0:3 --admin-open-probes",
     ] {
@@ -325,8 +326,18 @@ fn told(line: &str) -> String {
 #[test]
 fn what_cannot_be_read_is_answered_with_an_example_that_can() {
     let words = words::<Settings>();
-    let texts =
-        ["join", "name", "zone", "requirepass", "cluster-key", "data-dir", "members-dir", "create"];
+    let texts = [
+        "join",
+        "name",
+        "zone",
+        "requirepass",
+        "cluster-key",
+        "data-dir",
+        "members-dir",
+        "create",
+        "admin-token",
+        "admin-open-probes",
+    ];
     for word in words.iter().filter(|word| !texts.contains(&word.as_str())) {
         for wrong in ["30s", "-1", "1.5", "x", "99999999999999999999"] {
             let message = told(&format!("--{word}={wrong}"));

@@ -17,6 +17,7 @@ use super::start::StartFlags;
 use super::{Config, Start};
 use crate::disk::DiskSettings;
 use crate::shard::MoveBudget;
+use crate::shard::ScriptTime;
 
 const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;
@@ -97,6 +98,7 @@ impl Config {
             weight,
             drain: seconds("drain", settings.drain, 0)?,
             down_grace: seconds("down-grace", settings.down_grace, 1)?,
+            script_time_max: script_time_max(settings.script_time_max)?,
             moves,
             clients_max,
             log_level: settings.log_level.unwrap_or(LevelFilter::Info),
@@ -104,6 +106,12 @@ impl Config {
             members_dir: settings.members_dir,
         })
     }
+}
+
+fn script_time_max(given: Option<u64>) -> Result<Duration, ConfigError> {
+    let Some(millis) = given else { return Ok(ScriptTime::default().max) };
+    within("script-time-max", millis, 0, 60_000, "milliseconds")?;
+    Ok(Duration::from_millis(millis))
 }
 
 const BYTES: &str = "bytes, with a suffix k, m or g if you like";

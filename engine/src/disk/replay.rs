@@ -9,7 +9,7 @@ use super::stand::Stand;
 use crate::lender::Lender;
 use crate::store::apply::apply_record;
 use crate::store::record::{self, NotARecord};
-use crate::store::{KeyHasher, SlotTable};
+use crate::store::{KeyHasher, Tables};
 
 /// Items whose keys are fetched together: each is in another slot, and in no cache.
 const AHEAD: usize = 32;
@@ -26,7 +26,7 @@ pub(crate) struct Replay {
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     /// Its entries, once an image has ended: changes alone do not tell them.
-    pub(crate) table: Option<SlotTable>,
+    pub(crate) table: Option<Tables>,
     pub(crate) stand: Stand,
     image: Option<Box<Image>>,
     /// Whether an image has begun, and whether it has ended, in a rewrite that is to go on.
@@ -37,7 +37,7 @@ pub(crate) struct Replayed {
 /// An image that has not ended, and may never.
 #[derive(Debug, Default)]
 struct Image {
-    table: SlotTable,
+    table: Tables,
     cursor: u64,
     replaces: bool,
 }
@@ -72,10 +72,10 @@ impl Replay {
         let keys = items.iter().filter_map(|(slot, item)| {
             let LogItem::Change { records, .. } = item else { return None };
             let table = self.slots[slot.index()].as_ref()?.table.as_ref()?;
-            Some((table, self.hasher.hash(record::read(records).ok()??.0.key()?)))
+            Some((table, self.hasher.hash(record::first_key(records)?)))
         });
-        keys.clone().for_each(|(table, hash)| table.prefetch_bucket(hash));
-        keys.for_each(|(table, hash)| table.prefetch_entry(hash));
+        keys.clone().for_each(|(table, hash)| table.open.prefetch_bucket(hash));
+        keys.for_each(|(table, hash)| table.open.prefetch_entry(hash));
     }
 
     /// Takes out what was read of a slot.
@@ -130,16 +130,15 @@ impl Replayed {
 
 /// Applies records, but for those of keys whose hash is not `below` a cursor.
 fn apply(
-    table: &mut SlotTable,
+    table: &mut Tables,
     hasher: KeyHasher,
     mut records: &[u8],
     below: Option<u64>,
 ) -> Result<(), NotARecord> {
-    while let Some((record, rest)) = record::read(records)? {
+    while let Some((database, record)) = record::take_next(&mut records)? {
         if below.zip(record.key()).is_none_or(|(cursor, key)| hasher.hash(key) < cursor) {
-            apply_record(table, hasher, &record, &Lender::default())?;
+            apply_record(table, hasher, database, &record, &Lender::default())?;
         }
-        records = rest;
     }
     Ok(())
 }

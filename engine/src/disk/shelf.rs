@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 
 use super::stand::Stand;
-use crate::store::SlotTable;
+use crate::store::Tables;
 
 /// The copies of one shard.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Shelf {
 #[derive(Debug)]
 pub(crate) struct Shelved {
     pub(crate) stand: Stand,
-    pub(crate) table: SlotTable,
+    pub(crate) table: Tables,
 }
 
 impl Shelf {

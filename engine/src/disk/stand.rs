@@ -2,7 +2,7 @@
 
 use piccolo_schema::ids::{Era, Slot, Term, Version};
 
-use crate::store::SlotTable;
+use crate::store::Tables;
 
 /// Where a copy stands. Of two copies the greater has all that was committed of the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -24,7 +24,7 @@ impl Stand {
 pub(crate) struct SlotState<'a> {
     pub(crate) slot: Slot,
     pub(crate) stand: Stand,
-    pub(crate) table: &'a SlotTable,
+    pub(crate) table: &'a Tables,
 }
 
 /// What a shard holds, for its journal to write images of.

@@ -29,6 +29,11 @@ impl Clock {
     }
 }
 
+/// The time by which a script is ended in the middle of a turn.
+pub(super) fn running_time() -> Duration {
+    read(ClockId::Monotonic)
+}
+
 fn read(clock: ClockId) -> Duration {
     let time = clock_gettime(clock);
     Duration::new(time.tv_sec.max(0) as u64, time.tv_nsec as u32)

@@ -45,6 +45,7 @@ use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{Config, Start};
 use crate::node::Keeps;
 use crate::resp::parse::Limits;
+use crate::shard::ScriptTime;
 use crate::shard::{Control, Doors, Shard, ShardConfig, Shared};
 use clock::Clock;
 use data_directory::DataDirectory;
@@ -181,6 +182,10 @@ impl Crew<'_> {
         );
         shard.set_doors(Doors { clients_max: config.clients_max, open: config.is_open() });
         shard.set_move_budget(config.moves);
+        shard.set_script_time(ScriptTime {
+            max: config.script_time_max,
+            clock: Some(clock::running_time),
+        });
         if let Some(keys) = keys {
             shard.control(Control::Keys(keys.clone()));
         }

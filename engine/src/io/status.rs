@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use piccolo_gossip::{Member, Report, State};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use super::log_thread::LogThread;
 use crate::admin::Status;
+use crate::admin::status::WholeDatabase;
 use crate::admin::status::{
     DiskState, DiskStatus, MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus,
     ReactorCounts, ShardStatus, SlotRangeStatus,
@@ -78,7 +80,14 @@ pub(super) fn report(
         bytes: sum(|shared| &shared.snapshot_bytes),
     };
     let (moved, rest) = progress.look(now, left, moved);
+    let mut databases = [(0, 0); _];
+    for (told, database) in databases.iter_mut().zip(Database::whole()) {
+        let size = Shared::size_led(shared, database);
+        *told = (size.entries as u64, size.bytes as u64);
+    }
     Report {
+        databases,
+        lasting: Shared::lasting_bytes(shared) as u64,
         led: sum(|shared| &shared.slots_backed) as u16,
         short: sum(|shared| &shared.slots_short) as u16,
         stranded: sum(|shared| &shared.slots_stranded) as u16,
@@ -97,7 +106,14 @@ pub(super) fn report(
     }
 }
 
-fn health(name: String, report: &Report) -> NodeHealth {
+fn health(name: String, report: &Report, room: impl Fn(Database) -> Option<u64>) -> NodeHealth {
+    let led = Database::whole().zip(report.databases).filter(|(_, (keys, _))| *keys > 0);
+    let databases = led.map(|(database, (keys, bytes))| WholeDatabase {
+        number: database.number(),
+        keys,
+        bytes,
+        room_bytes: room(database),
+    });
     NodeHealth {
         name,
         ready: report.ready,
@@ -118,6 +134,7 @@ fn health(name: String, report: &Report) -> NodeHealth {
         loading: report.loading,
         disk_trouble: (report.disk_trouble > 0).then(|| DiskState::of(report.disk_trouble.into())),
         load: report.load.map(Into::into),
+        databases: databases.collect(),
     }
 }
 
@@ -125,7 +142,12 @@ fn health(name: String, report: &Report) -> NodeHealth {
 fn nodes(node: &Node) -> Vec<NodeHealth> {
     let reports: BTreeMap<NodeId, &Report> = node.reports().collect();
     let live = node.members().filter(|member| member.state.is_live());
-    live.filter_map(|member| Some(health(member.name.clone(), reports.get(&member.id)?))).collect()
+    let room = |database: Database| {
+        let owners = node.wish().placement.owners(database.slot()?);
+        owners.iter().filter_map(|owner| reports.get(owner)?.room()).min()
+    };
+    live.filter_map(|member| Some(health(member.name.clone(), reports.get(&member.id)?, room)))
+        .collect()
 }
 
 /// The node as it is now, but for its keys.

@@ -1,17 +1,24 @@
 //! What is done to many entries of a slot at once: sweeping, evicting, clearing and walking.
 
+use piccolo_schema::database::Database;
+
 use super::{Key, Keyspace};
 use crate::store::record::Record;
-use crate::store::{Entry, Policy, SlotTable};
+use crate::store::{Entry, Policy, Tables};
 
 impl Keyspace<'_> {
     /// Deletes entries that have ended, as changes, looking at about `entries_max` from where the
-    /// last sweep stopped. Returns how many it looked at, and how many of them it deleted.
+    /// last sweep stopped, in the database that is most overdue. Returns how many it looked at, and
+    /// how many of them it deleted.
     pub fn sweep(&mut self, entries_max: usize) -> (usize, usize) {
+        let ends = self.tables.iter().filter_map(|(of, table)| Some((table.first_expiry()?, of)));
+        let Some((_, database)) = ends.min() else { return (0, 0) };
+        self.select(database);
         let mut ended: Vec<(u64, Vec<u8>)> = Vec::new();
-        let seen = self.table.sweep_expired(&self.hasher, self.now, entries_max, |hash, key| {
-            ended.push((hash, key.to_vec()));
-        });
+        let seen =
+            self.tables.open.sweep_expired(&self.hasher, self.now, entries_max, |hash, key| {
+                ended.push((hash, key.to_vec()));
+            });
         for (hash, key) in &ended {
             self.expire(Key { bytes: key, hash: *hash });
         }
@@ -38,8 +45,8 @@ impl Keyspace<'_> {
     }
 
     /// Deletes every entry; the table that held them is returned, to be dropped in steps.
-    pub fn clear(&mut self) -> SlotTable {
-        let old = std::mem::take(self.table);
+    pub fn clear(&mut self) -> Tables {
+        let old = self.tables.take_open();
         if !old.is_empty() {
             self.changed(0, &Record::Clear);
         }
@@ -54,8 +61,18 @@ impl Keyspace<'_> {
         }
     }
 
+    /// The same in every database of clients.
+    pub fn clear_all(&mut self) {
+        while let Some(database) =
+            self.tables.next_from(0).filter(|next| *next != Database::SCRIPTS)
+        {
+            self.select(database);
+            self.clear_and_keep();
+        }
+    }
+
     /// The tables emptied in this execution, one per time, to be dropped in steps.
-    pub fn take_cleared(&mut self) -> Vec<SlotTable> {
+    pub fn take_cleared(&mut self) -> Vec<Tables> {
         self.cleared.take().unwrap_or_default()
     }
 
@@ -70,7 +87,7 @@ impl Keyspace<'_> {
         mut visit: impl FnMut(u64, &[u8]) -> bool,
     ) -> Option<u64> {
         let (mut seen, mut go_on) = (0, true);
-        self.table.walk_in_steps(&self.hasher, from, |hash, entry| {
+        self.tables.open.walk_in_steps(&self.hasher, from, |hash, entry| {
             seen += 1;
             if entry.expires.is_none_or(|at| at > self.now) {
                 go_on &= visit(hash, entry.key);

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 
 use super::{Key, Keyspace};
@@ -24,12 +25,12 @@ pub struct Changes {
 }
 
 impl Changes {
-    fn push(&mut self, hash: u64, record: &Record<'_>) {
+    fn push(&mut self, database: Database, hash: u64, record: &Record<'_>) {
         if self.too_long {
             return;
         }
         let start = self.records.len();
-        record.write(&mut self.records);
+        record.write_in(database, &mut self.records);
         self.spans.push((hash, start..self.records.len()));
         if self.records.len() > CHANGE_BYTES_MAX {
             *self = Self { too_long: true, ..Self::default() };
@@ -45,11 +46,23 @@ impl Changes {
 }
 
 impl Keyspace<'_> {
+    /// Bytes of all that the slot holds.
+    pub fn slot_bytes(&self) -> usize {
+        self.tables.bytes()
+    }
+
+    /// Bytes of the records of this execution so far, if anybody wants them.
+    pub fn recorded_bytes(&self) -> usize {
+        self.changes.as_ref().map_or(0, |changes| {
+            if changes.too_long { CHANGE_BYTES_MAX } else { changes.records.len() }
+        })
+    }
+
     #[inline]
     pub(super) fn changed(&mut self, hash: u64, record: &Record<'_>) {
         self.dirty = true;
         if let Some(changes) = &mut self.changes {
-            changes.push(hash, record);
+            changes.push(self.tables.database(), hash, record);
         }
     }
 
@@ -57,22 +70,25 @@ impl Keyspace<'_> {
     pub(super) fn changed_in_part(&mut self, key: Key<'_>, part: Range<usize>) {
         self.dirty = true;
         let Some(changes) = &mut self.changes else { return };
-        let Some(entry) = self.table.get(key.hash, key.bytes) else { return };
+        let Some(entry) = self.tables.open.get(key.hash, key.bytes) else { return };
         if entry.value.len() < PATCHED_BYTES_MIN {
-            return changes.push(key.hash, &Record::Put(entry));
+            return changes.push(self.tables.database(), key.hash, &Record::Put(entry));
         }
         let Entry { key: name, value, expires, version, .. } = entry;
         let (offset, bytes) = (part.start, &value[part]);
-        changes
-            .push(key.hash, &Record::Patch(Patch { key: name, offset, bytes, expires, version }));
+        changes.push(
+            self.tables.database(),
+            key.hash,
+            &Record::Patch(Patch { key: name, offset, bytes, expires, version }),
+        );
     }
 
     pub(super) fn changed_as_stored(&mut self, key: Key<'_>) {
         self.dirty = true;
         if let Some(changes) = &mut self.changes
-            && let Some(entry) = self.table.get(key.hash, key.bytes)
+            && let Some(entry) = self.tables.open.get(key.hash, key.bytes)
         {
-            changes.push(key.hash, &Record::Put(entry));
+            changes.push(self.tables.database(), key.hash, &Record::Put(entry));
         }
     }
 }

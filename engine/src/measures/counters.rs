@@ -1,12 +1,18 @@
 //! What a shard counts: moved by whoever has it, read by anybody.
 
+use std::sync::Arc;
+
+use piccolo_schema::database::Database;
+
 use super::calls::{Calls, SharedCalls};
 use super::disk::{JournalGauges, LogGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
 use super::pulse::Pulse;
+use super::scripts::ScriptGauges;
 use super::slow::SharedSlowlog;
 use crate::keyspace::Lookups;
+use crate::store::sizes::{Size, Sizes};
 use crate::store::tally::Tally;
 
 /// Who is at the other end of a connection.
@@ -169,6 +175,8 @@ pub struct Shared {
     /// Commands by name and result.
     pub calls: SharedCalls,
     pulse: Pulse,
+    pub(crate) databases: Sizes,
+    pub(crate) scripts: Arc<ScriptGauges>,
     pub(crate) slowlog: SharedSlowlog,
     pub(crate) log: LogGauges,
     pub(crate) journal: JournalGauges,
@@ -177,6 +185,20 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// Of a database other than the first, in the slots that these shards lead.
+    pub(crate) fn size_led(shared: &[Self], database: Database) -> Size {
+        let sizes = || shared.iter().map(|shared| shared.databases.led(database));
+        Size {
+            entries: sizes().map(|size| size.entries).sum(),
+            bytes: sizes().map(|size| size.bytes).sum(),
+        }
+    }
+
+    /// Bytes in these shards that are never evicted.
+    pub(crate) fn lasting_bytes(shared: &[Self]) -> usize {
+        shared.iter().map(|shared| shared.databases.lasting_bytes()).sum()
+    }
+
     /// Bytes that an image of every slot of these shards takes, about, once they have read the log.
     pub fn logged_bytes(all: &[Self]) -> Option<u64> {
         all.iter().map(|shared| shared.journal.held_bytes()).sum()

@@ -7,4 +7,5 @@ pub(crate) mod durations;
 pub(crate) mod gauge;
 pub(crate) mod load;
 pub(crate) mod pulse;
+pub(crate) mod scripts;
 pub(crate) mod slow;

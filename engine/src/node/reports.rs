@@ -56,6 +56,7 @@ impl Node {
         self.say_of_oneself(Report { ails, ..self.reports.own });
     }
 
+    #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     fn say_of_oneself(&mut self, report: Report) {
         let before = std::mem::replace(&mut self.reports.own, report);
         if report != before {
@@ -95,6 +96,7 @@ impl Node {
     }
 
     /// Takes in how another node is.
+    #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     pub(super) fn hear_report(&mut self, from: NodeId, report: Report) {
         let before = self.reports.others.insert(from, report);
         // Others make room there, and more is written in every moment.

@@ -1,5 +1,7 @@
 //! Replies, written where they are sent from.
 
+use piccolo_schema::time::UnixMillis;
+
 use crate::long::Long;
 
 /// Bytes in front of a value at most: its kind, twenty digits, and a line end.
@@ -174,6 +176,13 @@ impl<'a> Reply<'a> {
         } else {
             self.bulk(text.as_bytes());
         }
+    }
+
+    /// A time in seconds and microseconds.
+    pub fn time(&mut self, UnixMillis(wall): UnixMillis) {
+        self.array(2);
+        self.bulk((wall / 1000).to_string().as_bytes());
+        self.bulk((wall % 1000 * 1000).to_string().as_bytes());
     }
 
     /// A reply already written, by another shard or node, in the same version of the protocol.

@@ -35,6 +35,7 @@ mod task;
 mod testing;
 mod turn;
 
+pub use crate::command::script::timer::ScriptTime;
 pub use crate::measures::calls::{CallResult, NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER, SharedCalls};
 pub use crate::measures::counters::{Proto, Shared};
 pub use crate::measures::durations::{BOUNDS_MICROSECONDS, Path, SharedDurations};
@@ -110,6 +111,11 @@ impl Shard {
     /// Says how clients reach the node: as [`Doors::default`] unless said.
     pub fn set_doors(&mut self, doors: Doors) {
         self.around.context.settings.doors = doors;
+    }
+
+    /// Says how long scripts may run, and by which clock: as [`ScriptTime::default`] unless said.
+    pub fn set_script_time(&mut self, time: ScriptTime) {
+        self.slots.scripts.timer.time = time;
     }
 
     /// Says what moves may take of the node: as [`MoveBudget::SLOTS_EACH`] unless said.

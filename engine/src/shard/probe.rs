@@ -7,7 +7,6 @@ use piccolo_schema::time::Moment;
 use crate::shard::around::Around;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::slots::Slots;
-use crate::store::record::Record;
 
 /// One replica as it stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,17 +68,7 @@ impl<'a> Probe<'a> {
     /// A hash of everything in a slot of this shard: equal contents have equal hashes, whatever
     /// the order in which they came about.
     pub fn contents(&self, slot: Slot) -> u64 {
-        let table = &self.slots.seats[self.slots.place(slot)].table;
-        let (mut sum, mut cursor) = (0_u64, Some(0));
-        while let Some(from) = cursor {
-            cursor = table.walk(&self.around.context.hasher, from, |_, entry| {
-                let mut bytes = Vec::new();
-                Record::Put(entry).write(&mut bytes);
-                sum = sum.wrapping_add(self.around.context.hasher.hash(&bytes));
-                true
-            });
-        }
-        sum
+        self.slots.seats[self.slots.place(slot)].table.digest(&self.around.context.hasher)
     }
 
     /// Slots on the move or waiting for their turn to move.

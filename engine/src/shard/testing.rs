@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use piccolo_schema::arena::Arena;
+use piccolo_schema::database::Database;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
@@ -158,7 +159,18 @@ pub(super) fn configure(shard: &mut Shard, setting: &Setting) {
 /// Work in the slot of `key` for a peer that waits for ever.
 pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> Work<'a> {
     let (slot, source) = (slot_of(key), Source { node: NodeId(2), shard: 0 });
-    Work { head: Head { slot, kind, resp3: false, fence: 0, source, until: Moment::NEVER }, body }
+    Work {
+        head: Head {
+            slot,
+            database: Database::FIRST,
+            kind,
+            resp3: false,
+            fence: 0,
+            source,
+            until: Moment::NEVER,
+        },
+        body,
+    }
 }
 
 /// Gives work to the slots of the first shard.

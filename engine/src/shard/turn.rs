@@ -11,7 +11,7 @@ use crate::shard::Shard;
 use crate::shard::around::Around;
 use crate::shard::clients::batch::{Batch, Item};
 use crate::shard::clients::connection::Connection;
-use crate::shard::clients::dispatch::{Fate, Invocation};
+use crate::shard::clients::invocation::{Fate, Invocation};
 use crate::shard::console::dialogue::Dialogue;
 use crate::shard::context::Context;
 use crate::shard::peers::LinkNews;
@@ -85,6 +85,7 @@ impl Shard {
         if let Some(disk) = &slots.feed.disk {
             disk.publish(&around.context.published().journal);
         }
+        around.context.limit_memory();
         around.context.tend_pulse();
         let Context { slowlog, shared, index, .. } = &mut around.context;
         slowlog.publish(&shared[usize::from(*index)].slowlog);

@@ -1,27 +1,27 @@
 //! Records of changes applied to a table: what a leader did, done again where it is followed.
 
 use bytes::Bytes;
+use piccolo_schema::database::Database;
 
 use super::record::{self, Patch, Record};
-use super::{HELD_BYTES_MIN, KeyHasher, SlotTable};
+use super::{HELD_BYTES_MIN, KeyHasher, SlotTable, Tables};
 use crate::lender::Lender;
 
 /// Applies records to a table. Tables that they empty are kept, to be dropped in steps. A value
 /// that is nearly all of the records is not copied.
 pub(crate) fn apply(
-    table: &mut SlotTable,
+    table: &mut Tables,
     hasher: KeyHasher,
     all: &Bytes,
-    cleared: &mut Vec<SlotTable>,
+    cleared: &mut Vec<Tables>,
 ) -> Result<(), record::NotARecord> {
     let mut lender = Lender::default();
     if all.len() >= HELD_BYTES_MIN {
         lender.open(all.clone());
     }
     let mut records = &all[..];
-    while let Some((record, rest)) = record::read(records)? {
-        cleared.extend(apply_record(table, hasher, &record, &lender)?);
-        records = rest;
+    while let Some((database, record)) = record::take_next(&mut records)? {
+        cleared.extend(apply_record(table, hasher, database, &record, &lender)?);
     }
     Ok(())
 }
@@ -30,11 +30,13 @@ pub(crate) fn apply(
 /// table was, if it is emptied.
 #[inline]
 pub(crate) fn apply_record(
-    table: &mut SlotTable,
+    tables: &mut Tables,
     hasher: KeyHasher,
+    database: Database,
     record: &Record<'_>,
     lender: &Lender,
-) -> Result<Option<SlotTable>, record::NotARecord> {
+) -> Result<Option<Tables>, record::NotARecord> {
+    let table = tables.select(database);
     match record {
         Record::Put(entry) => {
             let hash = hasher.hash(entry.key);
@@ -47,7 +49,7 @@ pub(crate) fn apply_record(
         Record::Delete(key) => {
             table.remove(hasher.hash(key), key);
         }
-        Record::Clear => return Ok(Some(std::mem::take(table))),
+        Record::Clear => return Ok(Some(tables.take_open())),
     }
     Ok(None)
 }
@@ -83,16 +85,6 @@ mod tests {
     use crate::keyspace::{Changes, Key, Keyspace};
     use crate::store::Entry;
 
-    /// Every entry of a table, with all that is known of it.
-    fn contents(table: &SlotTable, hasher: KeyHasher) -> Vec<u8> {
-        let mut records = Vec::new();
-        table.walk(&hasher, 0, |_, entry| {
-            Record::Put(entry).write(&mut records);
-            true
-        });
-        records
-    }
-
     fn change(keyspace: &mut Keyspace<'_>, key: Key<'_>, what: u8, size: usize, expires: bool) {
         let expires = expires.then_some(UnixMillis(size as u64 + 9_000_000));
         let old = keyspace.get(key).map_or_else(Vec::new, |entry| entry.value.to_vec());
@@ -116,12 +108,13 @@ mod tests {
             steps in prop::collection::vec((0..4_u8, 0..6_u8, 0..600_usize, any::<bool>()), 1..60),
         ) {
             let hasher = KeyHasher::new(ClusterId(7));
-            let (mut leader, mut follower) = (SlotTable::new(), SlotTable::new());
+            let (mut leader, mut follower) = (Tables::new(), Tables::new());
             let mut cleared = Vec::new();
             for (seq, (name, what, size, expires)) in steps.into_iter().enumerate() {
                 let mut changes = Changes::default();
                 let version = Version { term: Term(1), seq: seq as u64 + 1 };
                 let now = UnixMillis(1_000_000);
+                leader.select(Database::of_node(size as u8 % 3).unwrap());
                 let mut keyspace =
                     Keyspace::new(&mut leader, hasher, now, version, Some(&mut changes));
                 let name = [b'k', name];
@@ -130,7 +123,7 @@ mod tests {
                 prop_assert!(changes.records.len() < 700);
                 let taken = apply(&mut follower, hasher, &changes.records.into(), &mut cleared);
                 prop_assert_eq!(taken, Ok(()));
-                prop_assert_eq!(contents(&leader, hasher), contents(&follower, hasher));
+                prop_assert_eq!(leader.digest(&hasher), follower.digest(&hasher));
             }
         }
     }
@@ -139,13 +132,13 @@ mod tests {
     #[test]
     fn a_long_value_stays_where_it_came() {
         let hasher = KeyHasher::new(ClusterId(7));
-        let (mut table, mut records) = (SlotTable::new(), Vec::new());
+        let (mut table, mut records) = (Tables::new(), Vec::new());
         let value = &vec![b'x'; HELD_BYTES_MIN][..];
         let entry = Entry { key: b"k", value, meta: b"", expires: None, version: Version::ZERO };
         Record::Put(entry).write(&mut records);
         let records = Bytes::from(records);
         apply(&mut table, hasher, &records, &mut Vec::new()).unwrap();
-        let held = table.held(hasher.hash(b"k"), b"k").unwrap();
+        let held = table.open.held(hasher.hash(b"k"), b"k").unwrap();
         assert!(held[..] == *value && records.as_ptr_range().contains(&held.as_ptr()));
     }
 
@@ -153,8 +146,8 @@ mod tests {
     #[test]
     fn an_emptied_table_is_kept_to_be_dropped_in_steps() {
         let hasher = KeyHasher::new(ClusterId(7));
-        let (mut table, mut cleared, mut records) = (SlotTable::new(), Vec::new(), Vec::new());
-        table.put_value(hasher.hash(b"k"), b"k", b"v", None, Version::ZERO);
+        let (mut table, mut cleared, mut records) = (Tables::new(), Vec::new(), Vec::new());
+        table.open.put_value(hasher.hash(b"k"), b"k", b"v", None, Version::ZERO);
         Record::Clear.write(&mut records);
         apply(&mut table, hasher, &records.into(), &mut cleared).unwrap();
         assert_eq!((table.len(), cleared.len(), cleared[0].len()), (0, 1, 1));

@@ -18,7 +18,9 @@ mod prefetch;
 mod raw;
 pub mod record;
 mod shape;
+pub(crate) mod sizes;
 pub mod table;
+mod tables;
 pub(crate) mod tally;
 mod use_count;
 
@@ -30,3 +32,4 @@ pub use policy::Policy;
 pub use prefetch::prefetch;
 pub use shape::HELD_BYTES_MIN;
 pub use table::{SlotTable, WALK_BITS};
+pub use tables::Tables;

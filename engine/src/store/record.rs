@@ -4,8 +4,10 @@
 //! bytes LE, only if flagged), key length and value length (4 bytes LE each), length of the
 //! metadata (1 byte, only if flagged), key, value, metadata; for one changed in part: flags,
 //! version, expiry, key length, offset (4 bytes LE), length of the new bytes, key, new bytes; for
-//! one deleted: key length, key; for a slot emptied: nothing.
+//! one deleted: key length, key; for a table emptied: nothing. A record of another database than
+//! the first has a tag and the database's number (1 byte) in front of it.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
@@ -16,6 +18,7 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const CLEAR: u8 = 3;
 const PATCH: u8 = 4;
+const IN: u8 = 5;
 const EXPIRES: u8 = 1;
 const META: u8 = 2;
 
@@ -28,7 +31,7 @@ pub enum Record<'a> {
     Patch(Patch<'a>),
     /// The key holds nothing.
     Delete(&'a [u8]),
-    /// No key of the slot holds anything.
+    /// No key of the database holds anything in this slot.
     Clear,
 }
 
@@ -59,7 +62,16 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Appends the record to `to`.
+    /// Appends the record to `to`, as one of a database.
+    #[inline]
+    pub fn write_in(&self, database: Database, to: &mut Vec<u8>) {
+        if database != Database::FIRST {
+            to.extend([IN, database.number()]);
+        }
+        self.write(to);
+    }
+
+    /// Appends the record to `to`, as one of the first database.
     pub fn write(&self, to: &mut Vec<u8>) {
         match self {
             Self::Put(entry) => write_put(entry, to),
@@ -111,7 +123,30 @@ fn write_patch(patch: &Patch<'_>, to: &mut Vec<u8>) {
 #[error("not a record")]
 pub struct NotARecord;
 
-/// Takes the record at the start of `bytes` and returns it with the bytes behind it; `None` at
+/// Takes the next record off `bytes`, with its database; `None` at the end.
+///
+/// # Errors
+///
+/// The bytes do not start with a whole record.
+#[inline]
+pub fn take_next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Database, Record<'a>)>, NotARecord> {
+    let (database, rest) = match *bytes {
+        [] => return Ok(None),
+        [IN, number, rest @ ..] => (Database::of_node(*number).ok_or(NotARecord)?, rest),
+        all => (Database::FIRST, all),
+    };
+    let (record, rest) = read(rest)?.ok_or(NotARecord)?;
+    *bytes = rest;
+    Ok(Some((database, record)))
+}
+
+/// The key of the first record, for who fetches ahead.
+#[inline]
+pub fn first_key(mut bytes: &[u8]) -> Option<&[u8]> {
+    take_next(&mut bytes).ok()??.1.key()
+}
+
+/// Takes a record of the first database and returns it with the bytes behind it; `None` at
 /// the end.
 ///
 /// # Errors

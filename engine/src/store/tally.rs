@@ -5,24 +5,28 @@
 
 use std::ops::Deref;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use smallvec::SmallVec;
 
+use super::sizes::{Size, Sizes};
 use crate::slot_set::SlotSet;
-use crate::store::SlotTable;
+use crate::store::{SlotTable, Tables};
 
 /// Entries and bytes of all tables of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     /// Slots that are led here.
-    led: Side,
+    led: Size,
     /// Slots that others lead.
-    copied: Side,
+    copied: Size,
     /// Bytes that slots had when their lead came here, less those that they had when it went.
     taken_over: usize,
     /// Slots that are led here.
     leads: SlotSet,
     /// Counts every change of a table: equal counts mean equal tables.
     changes: u64,
+    pub(crate) databases: Sizes,
 }
 
 impl Tally {
@@ -62,33 +66,53 @@ impl Tally {
 
     /// A slot with this table is led here from now on, or no longer.
     pub(crate) fn set_leads(&mut self, slot: Slot, leads: bool, table: &CountedTable) {
-        let (entries, bytes, before) = (table.len(), table.bytes(), self.led.bytes);
-        let side = self.side(slot);
-        (side.entries, side.bytes) = (side.entries - entries, side.bytes - bytes);
+        let (before, was_led) = (self.led.bytes, self.leads.contains(slot));
+        for (database, table) in table.iter() {
+            self.count(database, was_led, measure(table), Size::default());
+            self.count(database, leads, Size::default(), measure(table));
+        }
         self.leads.set(slot, leads);
-        let side = self.side(slot);
-        (side.entries, side.bytes) = (side.entries + entries, side.bytes + bytes);
         let taken_over = self.led.bytes.wrapping_sub(before);
         self.taken_over = self.taken_over.wrapping_add(taken_over);
     }
 
+    /// A table has another size.
     #[inline]
-    fn side(&mut self, slot: Slot) -> &mut Side {
-        if self.leads.contains(slot) { &mut self.led } else { &mut self.copied }
+    fn count(&mut self, database: Database, is_led: bool, before: Size, after: Size) {
+        let side = if is_led { &mut self.led } else { &mut self.copied };
+        side.bytes = side.bytes + after.bytes - before.bytes;
+        if database != Database::FIRST {
+            self.databases.count(database, is_led, before, after);
+        }
+        if database != Database::SCRIPTS {
+            side.entries = side.entries + after.entries - before.entries;
+        }
+    }
+
+    /// The tables of a slot, which were of these sizes, are others.
+    #[cold]
+    fn count_all(&mut self, is_led: bool, mut before: Measured, tables: &Tables) {
+        for (database, table) in tables.iter() {
+            let at = before.iter().position(|(of, _)| *of == database);
+            let was = at.map(|at| before.swap_remove(at).1).unwrap_or_default();
+            self.count(database, is_led, was, measure(table));
+        }
+        for (database, was) in before {
+            self.count(database, is_led, was, Size::default());
+        }
     }
 }
 
-/// What some of the tables hold.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Side {
-    entries: usize,
-    /// Of entries and tables.
-    bytes: usize,
+type Measured = SmallVec<[(Database, Size); 4]>;
+
+#[inline]
+fn measure(table: &SlotTable) -> Size {
+    Size { entries: table.len(), bytes: table.bytes() }
 }
 
-/// The table of a slot, counted in the [`Tally`] of its shard.
+/// The tables of a slot, counted in the [`Tally`] of its shard.
 #[derive(Debug, Default)]
-pub(crate) struct CountedTable(SlotTable);
+pub(crate) struct CountedTable(Tables);
 
 impl CountedTable {
     /// Has `change` change the table of `slot`.
@@ -97,62 +121,77 @@ impl CountedTable {
         &mut self,
         tally: &mut Tally,
         slot: Slot,
-        change: impl FnOnce(&mut SlotTable) -> R,
+        change: impl FnOnce(&mut Tables) -> R,
     ) -> R {
-        let before = (self.0.len(), self.0.bytes());
+        let (is_led, open) = (tally.leads.contains(slot), measure(&self.0.open));
+        let all = || self.0.iter().map(|(database, table)| (database, measure(table))).collect();
+        let before: Option<Measured> = (!self.0.is_first_alone()).then(all);
         let result = change(&mut self.0);
-        self.count(tally.side(slot), before);
+        match before {
+            None if self.0.is_first_alone() => {
+                tally.count(Database::FIRST, is_led, open, measure(&self.0.open));
+            }
+            None => {
+                tally.count_all(is_led, Measured::from_elem((Database::FIRST, open), 1), &self.0);
+            }
+            Some(before) => tally.count_all(is_led, before, &self.0),
+        }
         tally.changes += 1;
         result
     }
 
     /// As [`Self::change`], for a slot that is led here, and what mostly only reads: `run` returns
-    /// whether it has changed anything. Every plain command comes by here.
+    /// whether it has changed the open table, and opens no other. Plain commands come by here.
     #[expect(clippy::inline_always, reason = "a call costs every command 40 instructions")]
     #[inline(always)]
     pub(crate) fn run_led(
         &mut self,
         tally: &mut Tally,
         slot: Slot,
-        run: impl FnOnce(&mut SlotTable) -> bool,
+        run: impl FnOnce(&mut Tables) -> bool,
     ) -> bool {
-        let before = (self.0.len(), self.0.bytes());
+        let before = measure(&self.0.open);
         let changed = run(&mut self.0);
-        debug_assert!(changed || before == (self.0.len(), self.0.bytes()), "it has changed");
+        debug_assert!(changed || before == measure(&self.0.open), "it has changed");
         debug_assert!(tally.leads.contains(slot), "it is counted among the copies");
         if changed {
-            self.count(&mut tally.led, before);
+            tally.count(self.0.database(), true, before, measure(&self.0.open));
             tally.changes += 1;
         }
         changed
     }
 
+    /// Opens the table of a database.
     #[inline]
-    fn count(&self, side: &mut Side, (len, bytes): (usize, usize)) {
-        side.entries = side.entries + self.0.len() - len;
-        side.bytes = side.bytes + self.0.bytes() - bytes;
+    pub(crate) fn select(&mut self, database: Database) {
+        self.0.select(database);
     }
 
     /// Has `change` change what is in no sum: what is noted of uses, and where entries lie.
     #[inline]
-    pub(crate) fn change_uncounted<R>(&mut self, change: impl FnOnce(&mut SlotTable) -> R) -> R {
-        let before = (self.0.len(), self.0.bytes());
-        let result = change(&mut self.0);
-        debug_assert!(before == (self.0.len(), self.0.bytes()), "it has changed more");
+    pub(crate) fn change_uncounted<R>(
+        &mut self,
+        database: Database,
+        change: impl FnOnce(&mut SlotTable) -> R,
+    ) -> R {
+        let table = self.0.select(database);
+        let before = measure(table);
+        let result = change(table);
+        debug_assert!(before == measure(table), "it has changed more");
         result
     }
 
     /// Puts another table in its place.
-    pub(crate) fn replace(&mut self, tally: &mut Tally, slot: Slot, with: SlotTable) -> SlotTable {
+    pub(crate) fn replace(&mut self, tally: &mut Tally, slot: Slot, with: Tables) -> Tables {
         self.change(tally, slot, |table| std::mem::replace(table, with))
     }
 }
 
 impl Deref for CountedTable {
-    type Target = SlotTable;
+    type Target = Tables;
 
     #[inline]
-    fn deref(&self) -> &SlotTable {
+    fn deref(&self) -> &Tables {
         &self.0
     }
 }

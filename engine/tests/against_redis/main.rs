@@ -5,12 +5,13 @@
 mod draw;
 mod ours;
 mod redis;
+mod scripts;
 
 use draw::{Random, VALUES, draw};
 use ours::{Node, Slot};
 use piccolo_engine::command;
 use piccolo_engine::resp::value;
-use piccolo_engine::store::SlotTable;
+use piccolo_engine::store::Tables;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 use redis::{Redis, words};
@@ -59,7 +60,7 @@ fn compare(redis: &Redis, seed: u64, resp3: bool) {
     let mut connection = redis.connect();
     connection.ask_line("FLUSHALL");
     let mut slot = Slot {
-        table: SlotTable::new(),
+        table: Tables::new(),
         now: connection.now(),
         version: Version::unpacked(1 << 40),
         resp3,
@@ -67,10 +68,16 @@ fn compare(redis: &Redis, seed: u64, resp3: bool) {
     if resp3 {
         connection.ask_line("HELLO 3");
     }
-    let (mut random, mut history) = (Random(seed), String::new());
-    for _ in 0..COMMANDS_PER_SEED {
-        let words = draw(&mut random);
-        let (ours, theirs) = (slot.ask(&words), connection.ask(&words));
+    let mut random = Random(seed);
+    let commands = (0..COMMANDS_PER_SEED).map(|_| draw(&mut random)).collect();
+    compare_all(seed, commands, |words| (slot.ask(words), connection.ask(words)));
+}
+
+/// `ask` gives our reply and theirs.
+fn compare_all(seed: u64, commands: Vec<Words>, mut ask: impl FnMut(&Words) -> (Vec<u8>, Vec<u8>)) {
+    let mut history = String::new();
+    for words in commands {
+        let (ours, theirs) = ask(&words);
         let line: Vec<_> = words.iter().map(|word| format!("\"{}\"", shown(word))).collect();
         history.extend([line.join(" "), " -> ".to_owned(), shown(&theirs), "\n".to_owned()]);
         assert!(
@@ -82,17 +89,16 @@ fn compare(redis: &Redis, seed: u64, resp3: bool) {
     }
 }
 
+fn seeds() -> std::ops::Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
+    number("PICCOLO_SEED")
+        .map_or(0..number("PICCOLO_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1)
+}
+
 #[test]
 fn replies_are_those_of_redis() {
     let redis = Redis::start("replies");
-    let seeds = match std::env::var("PICCOLO_SEED") {
-        Ok(seed) => {
-            let seed = seed.parse().expect("PICCOLO_SEED is a number");
-            seed..seed + 1
-        }
-        Err(_) => 0..SEEDS,
-    };
-    for seed in seeds {
+    for seed in seeds() {
         compare(&redis, seed, false);
         compare(&redis, seed, true);
     }
@@ -104,7 +110,7 @@ fn sessions_are_answered_like_by_redis() {
     let redis = Redis::start("sessions");
     let mut differing = Vec::new();
     for script in SCRIPTS {
-        let (mut connection, mut node) = (redis.connect(), Node::start());
+        let (mut connection, mut node) = (redis.connect(), Node::start(UnixMillis(1)));
         connection.ask_line("FLUSHALL");
         for line in *script {
             let words = words(line.split(' '));
@@ -128,6 +134,66 @@ const SCRIPTS: &[&[&str]] = &[
         "HELLO 2 auth a b",
     ],
     &["AUTH x", "AUTH default x", "AUTH a b", "AUTH a b c", "SELECT 0", "SELECT x", "ECHO x"],
+    &["EVAL return x", "EVAL return -1", "EVAL return 2 k", "EVALSHA x 0", "EVAL return", "SCRIPT"],
+    &[
+        "SCRIPT KILL",
+        "SCRIPT FLUSH x",
+        "SCRIPT FOO",
+        "SCRIPT EXISTS x",
+        "COMMAND GETKEYS EVAL s 2 a b c",
+    ],
+    &[
+        "EVAL #!x\n 0",
+        "EVAL #!lua 0",
+        "EVAL #!lua\tflags=x\n 0",
+        "EVAL #!lua\tx\n 0",
+        "EVAL_RO #!lua\n 0",
+    ],
+    &["EVAL #!lua\tflags=no-writes\nredis.call('del','k') 0", "EVAL #!lua\r\nreturn(1) 0"],
+    &[
+        "SET a 1",
+        "SELECT 3",
+        "SET b 1",
+        "KEYS *",
+        "RANDOMKEY",
+        "FLUSHDB",
+        "DBSIZE",
+        "RESET",
+        "DBSIZE",
+    ],
+    &[
+        "SELECT 31",
+        "SET a 1",
+        "SCAN 0",
+        "RANDOMKEY",
+        "MULTI",
+        "KEYS *",
+        "FLUSHDB",
+        "DBSIZE",
+        "EXEC",
+    ],
+    &[
+        "WATCH k",
+        "SELECT 1",
+        "SET k 1",
+        "MULTI",
+        "GET k",
+        "EXEC",
+        "SELECT 17",
+        "FLUSHALL",
+        "SELECT 1",
+        "GET k",
+    ],
+    &["WATCH k", "SET k 1", "MULTI", "SELECT 16", "SET k 2", "EXEC", "GET k"],
+    &[
+        "MULTI",
+        "SELECT 16",
+        "MSETNX a 1 b 2",
+        "EVALSHA x 0",
+        "SCRIPT LOAD return(1)",
+        "EXEC",
+        "GET a",
+    ],
     &["PING", "PING x", "PING x y", "ECHO", "RESET", "QUIT x"],
     &["CLIENT", "CLIENT FOO", "CLIENT GETNAME", "CLIENT SETNAME me", "CLIENT GETNAME"],
     &["CLIENT GETREDIR", "CLIENT UNBLOCK 0", "CLIENT UNBLOCK x", "CLIENT UNBLOCK 5 FOO"],
@@ -203,7 +269,7 @@ fn encodings_are_those_of_redis() {
     let redis = Redis::start("encodings");
     let mut connection = redis.connect();
     let (now, version) = (connection.now(), Version::unpacked(1 << 40));
-    let mut slot = Slot { table: SlotTable::new(), now, version, resp3: false };
+    let mut slot = Slot { table: Tables::new(), now, version, resp3: false };
     let (embedded, raw) = ("x".repeat(44), "x".repeat(45));
     for value in VALUES.into_iter().chain([&embedded[..], &raw]) {
         let (set, ask) = (words(["SET", "k", value]), words(["OBJECT", "ENCODING", "k"]));
@@ -239,7 +305,7 @@ fn command_info_is_that_of_redis() {
     let redis = Redis::start("info");
     let mut connection = redis.connect();
     let (now, version) = (UnixMillis(0), Version::unpacked(1 << 40));
-    let mut slot = Slot { table: SlotTable::new(), now, version, resp3: false };
+    let mut slot = Slot { table: Tables::new(), now, version, resp3: false };
     let every = command::all().iter();
     for command in every.flat_map(|command| std::iter::once(command).chain(command.subcommands())) {
         let words = words(["COMMAND", "INFO", command.name]);

@@ -4,7 +4,7 @@ use piccolo_engine::command::{self, Place, docs};
 use piccolo_engine::keyspace::Keyspace;
 use piccolo_engine::resp::{Args, Limits, Parsed, Parser, Reply};
 use piccolo_engine::shard::{Control, Door, Shard, ShardConfig, StreamKey};
-use piccolo_engine::store::{KeyHasher, SlotTable};
+use piccolo_engine::store::{KeyHasher, Tables};
 use piccolo_schema::ids::{ClusterId, NodeId, Version};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
@@ -12,7 +12,7 @@ use crate::redis::encoded;
 
 /// One slot of ours.
 pub(crate) struct Slot {
-    pub(crate) table: SlotTable,
+    pub(crate) table: Tables,
     pub(crate) now: UnixMillis,
     pub(crate) version: Version,
     pub(crate) resp3: bool,
@@ -27,7 +27,7 @@ impl Slot {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, self.resp3);
         match command::resolve(&args).map(|command| command.place) {
-            Ok(Place::Slot(handler) | Place::Split(handler, _)) => {
+            Ok(Place::Slot(handler) | Place::Across(handler) | Place::Split(handler, _)) => {
                 self.execute(handler, &args, &mut reply);
             }
             Ok(Place::Sweep(command::Sweep::Keys)) => {
@@ -66,11 +66,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn start() -> Self {
-        let mut shard = Shard::new(
-            ShardConfig::alone(NodeId(1)),
-            Now { moment: Moment(1), wall: UnixMillis(1) },
-        );
+    pub(crate) fn start(wall: UnixMillis) -> Self {
+        let mut shard = Shard::new(ShardConfig::alone(NodeId(1)), Now { moment: Moment(1), wall });
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
         Self { shard, client }
@@ -78,7 +75,11 @@ impl Node {
 
     pub(crate) fn ask(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
         self.shard.received(self.client, &encoded(words));
-        (0..100).for_each(|_| self.shard.turn());
+        for _ in 0..100 {
+            if self.shard.output(self.client).is_empty() {
+                self.shard.turn();
+            }
+        }
         let told = self.shard.output(self.client).to_vec();
         self.shard.sent(self.client, told.len());
         told

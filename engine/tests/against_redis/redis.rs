@@ -21,6 +21,7 @@ impl Redis {
         let folder = std::env::temp_dir().join(format!("piccolo-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("the folder for temporary files is writable");
         let process = Command::new("redis-server")
+            .args(["--databases", "32"])
             .args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"])
             .arg(folder.join("socket"))
             .current_dir(&folder)

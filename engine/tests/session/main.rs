@@ -1,5 +1,7 @@
 //! What one client of one shard is told, from bytes in to bytes out.
 
+mod databases;
+mod scripts;
 mod tools;
 
 use std::time::Duration;
@@ -168,7 +170,8 @@ fn who_has_not_said_the_password_is_told_so_before_much_is_taken_in() {
 /// Of two keys in two slots neither is touched; in a transaction the others are executed.
 #[test]
 fn commands_on_two_keys_that_are_atomic_want_one_slot() {
-    let crossed = "-CROSSSLOT Keys in request don't hash to the same slot\n";
+    let crossed = "-CROSSSLOT Keys in request don't hash to the same slot: give them one \
+        {hashtag}, or use one of the databases 16 to 31, each of which is one slot\n";
     for line in ["MSETNX a 1 b 2", "RENAME a b", "RENAMENX a b", "COPY a b"] {
         let (told, _) = told(&format!("SET a v\n{line}\nGET a\nGET b\n"));
         assert_eq!(told, format!("+OK\n{crossed}$1\nv\n$-1\n"), "{line}");

@@ -5,23 +5,28 @@ use std::collections::VecDeque;
 use piccolo_schema::ids::Version;
 use piccolo_schema::slot_message::{Change, ChangeKind, Changes};
 
-/// Bytes of changes that a slot keeps for its followers at most. A follower that needs more gets
-/// the slot again; at 61 keys of some hundred bytes per slot a snapshot is no larger than this. All
+/// Bytes of changes that a small slot keeps for its followers. A follower that needs more gets the
+/// slot again; at 61 keys of some hundred bytes per slot a snapshot is no larger than this. All
 /// slots of a node together keep 256 MiB, if each is written while a follower is away.
-const BACKLOG_BYTES_MAX: usize = 16 << 10;
+const BACKLOG_BYTES_MIN: usize = 16 << 10;
+/// A large slot keeps this part of its size, up to what one frame takes.
+const SLOT_SHARE: usize = 8;
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// The last changes of a slot, each with the version before it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Backlog {
     changes: VecDeque<(Version, Change)>,
     bytes: usize,
+    pub(super) slot_bytes: usize,
 }
 
 impl Backlog {
     pub(super) fn push(&mut self, prev: Version, change: Change) {
         self.bytes += weight(&change);
         self.changes.push_back((prev, change));
-        while self.bytes > BACKLOG_BYTES_MAX {
+        let bytes_max = (self.slot_bytes / SLOT_SHARE).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX);
+        while self.bytes > bytes_max {
             self.pop();
         }
     }

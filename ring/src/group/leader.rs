@@ -9,6 +9,9 @@ use super::progress::{Progress, Stage, Standing};
 use super::transfer::Transfer;
 use super::{Effect, Group, Lane, Role, Support};
 
+/// Changes in one message to a follower that catches up, at most.
+const CAUGHT_UP_CHANGES_MAX: usize = 256;
+
 /// Which part of a change lies behind a snapshot's cursor: what the follower who gets it must be
 /// sent. `None` for changes that hold no entries.
 pub(super) type Behind<'a> = Option<&'a mut dyn FnMut(u64) -> Option<Records>>;
@@ -69,6 +72,14 @@ impl Group {
     ) {
         debug_assert!(self.serves());
         self.append_change(ChangeKind::Data(records), Some(behind), out);
+    }
+
+    /// Says how large the slot is: the more it costs to send again, the more changes are kept.
+    #[inline]
+    pub fn set_slot_bytes(&mut self, bytes: usize) {
+        if let Role::Leader(reign) = &mut self.role {
+            reign.backlog.slot_bytes = bytes;
+        }
     }
 
     /// As [`Self::append`], for a change of more than [`CHANGE_BYTES_MAX`]: nobody is sent it, and
@@ -199,8 +210,10 @@ impl Group {
         let Progress { epoch, admitted, .. } = *progress;
         let follows = Progress::follows_from(node, last);
         *progress = Progress { admitted, epoch, sent: current, ..follows };
-        if !changes.is_empty() {
-            let body = Body::Append { prev: last, committed, changes };
+        let mut prev = last;
+        for part in changes.chunks(CAUGHT_UP_CHANGES_MAX) {
+            let body = Body::Append { prev, committed, changes: part.into() };
+            prev = part[part.len() - 1].version;
             self.send(node, Lane::Ordinary, body, out);
         }
     }

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use super::write::{
     HEAD_BYTES, message, put_reply, put_request, reply_bytes, request_bytes, write_reply,
-    write_request,
+    write_request_in,
 };
 use super::{Answer, Condition, Entry, Expiry, GetKind, Op, Reply, Request, Set, Value};
+use crate::database::Database;
 use crate::framing;
 use crate::kv_capnp as wire;
 use crate::limits::{FRAME_BYTES_AIM, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
@@ -16,6 +17,7 @@ use crate::limits::{FRAME_BYTES_AIM, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
 pub struct RequestBatch {
     texts: Texts,
     heads: Vec<RequestHead>,
+    database: Database,
 }
 
 /// Replies of one turn, gathered until they are written as a frame.
@@ -26,6 +28,11 @@ pub struct ReplyBatch {
 }
 
 impl RequestBatch {
+    /// Has the requests that are added from now on mean this database.
+    pub fn select(&mut self, database: Database) {
+        self.database = database;
+    }
+
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
@@ -60,11 +67,11 @@ impl RequestBatch {
             Op::Topology => OpHead::Topology,
             Op::Set(_) | Op::Append(_) | Op::Scan(_) => {
                 self.write(stream);
-                return write_request(request, stream);
+                return write_request_in(self.database, request, stream);
             }
         };
         let key = self.texts.keep(request.key);
-        self.heads.push(RequestHead { id: request.id, key, op });
+        self.heads.push(RequestHead { id: request.id, database: self.database, key, op });
     }
 
     /// Appends what is gathered to `stream` as one frame and starts anew. Writes nothing if there
@@ -77,7 +84,7 @@ impl RequestBatch {
         let frame = message.init_root::<wire::frame::Builder<'_>>();
         let mut list = frame.init_requests(self.heads.len() as u32);
         for (i, head) in self.heads.iter().enumerate() {
-            put_request(list.reborrow().get(i as u32), &head.view(&self.texts), 0);
+            put_request(list.reborrow().get(i as u32), head.database, &head.view(&self.texts), 0);
         }
         framing::append(&message, stream);
         self.heads.clear();
@@ -177,6 +184,7 @@ impl Texts {
 #[derive(Debug)]
 struct RequestHead {
     id: u64,
+    database: Database,
     key: Range<usize>,
     op: OpHead,
 }

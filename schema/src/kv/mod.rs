@@ -19,7 +19,7 @@ mod tests;
 mod write;
 
 pub use batch::{ReplyBatch, RequestBatch};
-pub use read::{Extent, Malformed, extent, read, read_from, read_keys};
+pub use read::{Extent, Malformed, extent, read, read_from, read_in, read_keys};
 pub use write::{write_hello, write_refusal, write_reply, write_request, write_welcome};
 
 use crate::ids::ClusterId;
@@ -48,7 +48,7 @@ pub struct Hello<'a> {
 pub struct Welcome<'a> {
     /// The version of the protocol to speak.
     pub protocol: u16,
-    /// Features that both have.
+    /// What the node can do: [`DATABASES`](crate::features::DATABASES), or nothing.
     pub features: u64,
     /// The cluster that the node belongs to.
     pub cluster: ClusterId,

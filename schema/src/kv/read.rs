@@ -7,6 +7,7 @@ use super::{
     Answer, Condition, Entry, Expiry, GetKind, Hello, Item, Node, Op, Range, Reason, Refusal,
     Reply, Request, Scan, Set, Topology, Value, Welcome,
 };
+use crate::database::Database;
 use crate::framing::{self, FramingError};
 use crate::ids::{ClusterId, Slot};
 use crate::kv_capnp as wire;
@@ -126,6 +127,19 @@ pub fn read_from(
     first: u32,
     mut take: impl FnMut(Item<'_>) -> bool,
 ) -> Result<Option<u32>, Malformed> {
+    read_in(frame, first, |_, item| take(item))
+}
+
+/// Reads as [`read_from`] does, and tells the database of each request.
+///
+/// # Errors
+///
+/// As [`read()`].
+pub fn read_in(
+    frame: &[u8],
+    first: u32,
+    mut take: impl FnMut(Database, Item<'_>) -> bool,
+) -> Result<Option<u32>, Malformed> {
     let message = open(frame)?;
     let single = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {
         wire::frame::Hello(hello) => Item::Hello(read_hello(hello?)?),
@@ -135,7 +149,10 @@ pub fn read_from(
             let list = list?;
             count("requests", list.len(), FRAME_ITEMS_MAX)?;
             for i in first..list.len() {
-                if !take(Item::Request(read_request(list.get(i), list.len() == 1)?)) {
+                let request = list.get(i);
+                let unknown = || capnp::Error::failed("the databases are 0 to 31".to_owned());
+                let database = Database::new(request.get_database()).ok_or_else(unknown)?;
+                if !take(database, Item::Request(read_request(request, list.len() == 1)?)) {
                     return Ok(Some(i));
                 }
             }
@@ -145,14 +162,14 @@ pub fn read_from(
             let list = list?;
             count("replies", list.len(), FRAME_ITEMS_MAX)?;
             for i in first..list.len() {
-                if !take(Item::Reply(read_reply(list.get(i), list.len() == 1)?)) {
+                if !take(Database::FIRST, Item::Reply(read_reply(list.get(i), list.len() == 1)?)) {
                     return Ok(Some(i));
                 }
             }
             return Ok(None);
         }
     };
-    Ok((first == 0 && !take(single)).then_some(0))
+    Ok((first == 0 && !take(Database::FIRST, single)).then_some(0))
 }
 
 /// The keys of the requests in a frame, from the one at index `first` on, for as long as `take`

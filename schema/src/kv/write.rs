@@ -6,6 +6,7 @@ use super::{
     Answer, Condition, Entry, Expiry, GetKind, Hello, Op, Reason, Refusal, Reply, Request, Set,
     Topology, Value, Welcome,
 };
+use crate::database::Database;
 use crate::framing;
 use crate::kv_capnp as wire;
 use crate::limits::INLINE_BYTES_MAX;
@@ -16,13 +17,17 @@ pub(super) const HEAD_BYTES: usize = 160;
 /// Appends one request as a frame of its own. A value too long for a frame follows it; one that
 /// is said to be [`Value::Behind`] must be sent by the caller, next on this stream.
 pub fn write_request(request: &Request<'_>, stream: &mut Vec<u8>) {
+    write_request_in(Database::FIRST, request, stream);
+}
+
+pub(super) fn write_request_in(database: Database, request: &Request<'_>, stream: &mut Vec<u8>) {
     let (behind, raw) = match request.op {
         Op::Set(set) => split(set.value),
         _ => (0, &[][..]),
     };
     let mut message = message(request_bytes(request) - raw.len());
     let frame = message.init_root::<wire::frame::Builder<'_>>();
-    put_request(frame.init_requests(1).get(0), request, behind);
+    put_request(frame.init_requests(1).get(0), database, request, behind);
     framing::append(&message, stream);
     stream.extend_from_slice(raw);
 }
@@ -115,7 +120,13 @@ pub(super) fn reply_bytes(reply: &Reply<'_>) -> usize {
 }
 
 /// `behind`: so much of the value goes behind the frame, all or nothing.
-pub(super) fn put_request(mut to: wire::request::Builder<'_>, request: &Request<'_>, behind: u32) {
+pub(super) fn put_request(
+    mut to: wire::request::Builder<'_>,
+    database: Database,
+    request: &Request<'_>,
+    behind: u32,
+) {
+    to.set_database(database.number());
     to.set_id(request.id);
     if !request.key.is_empty() {
         to.set_key(request.key);

@@ -10,6 +10,7 @@ mod write;
 pub use read::{Malformed, read};
 pub use write::{Batch, write_challenge, write_hello, write_proof, write_refusal, write_welcome};
 
+use crate::database::Database;
 use crate::ids::{ClusterId, NodeId, Slot};
 use crate::slot_message::{Route, SlotMessage};
 
@@ -75,6 +76,8 @@ pub struct Request<'a> {
     pub id: u64,
     /// Where the work is.
     pub slot: Slot,
+    /// In which its commands begin.
+    pub database: Database,
     /// What kind it is.
     pub kind: RequestKind,
     /// Whether the reply is to be written in RESP3.

@@ -4,6 +4,7 @@ use super::{
     Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, Request, RequestKind, Welcome,
 };
 use crate::arena::Arena;
+use crate::database::Database;
 use crate::framing;
 use crate::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use crate::limits::VOTERS_MAX;
@@ -125,6 +126,8 @@ fn read_batch(
                 wire::request::Kind::Unit => RequestKind::Unit,
                 wire::request::Kind::Sweep => RequestKind::Sweep,
             },
+            database: Database::of_node(request.get_database())
+                .ok_or(Malformed::Number(request.get_database().into()))?,
             resp3: request.get_resp3(),
             fence: request.get_fence(),
             patience_ms: request.get_patience_ms(),

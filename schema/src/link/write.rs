@@ -5,6 +5,7 @@ use std::ops::Range;
 use capnp::message::{Builder, ScratchSpaceHeapAllocator};
 
 use super::{Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, Request, RequestKind, Welcome};
+use crate::database::Database;
 use crate::framing;
 use crate::ids::{Slot, Term, Version};
 use crate::limits::FRAME_BYTES_AIM;
@@ -36,6 +37,7 @@ const SCRATCH_BYTES_KEPT: usize = 256 << 10;
 struct RequestHead {
     id: u64,
     slot: Slot,
+    database: Database,
     kind: RequestKind,
     resp3: bool,
     fence: u32,
@@ -96,8 +98,17 @@ impl Batch {
     /// Adds a request; its body is copied.
     pub fn push_request(&mut self, request: &Request<'_>) {
         let body = self.keep(request.body);
-        let Request { id, slot, kind, resp3, fence, patience_ms, body: _ } = *request;
-        self.requests.push(RequestHead { id, slot, kind, resp3, fence, patience_ms, body });
+        let Request { id, slot, database, kind, resp3, fence, patience_ms, body: _ } = *request;
+        self.requests.push(RequestHead {
+            id,
+            slot,
+            database,
+            kind,
+            resp3,
+            fence,
+            patience_ms,
+            body,
+        });
     }
 
     /// Adds a reply; its body is copied.
@@ -258,6 +269,7 @@ impl Batch {
                 RequestKind::Unit => wire::request::Kind::Unit,
                 RequestKind::Sweep => wire::request::Kind::Sweep,
             });
+            request.set_database(head.database.number());
             request.set_resp3(head.resp3);
             request.set_fence(head.fence);
             request.set_patience_ms(head.patience_ms);
@@ -499,7 +511,16 @@ mod tests {
             let (kind, slot) = (RequestKind::Command, Slot::default());
             let body = if id % 3 == 0 { &large[..] } else { b"small" };
             let (resp3, fence, patience_ms) = (false, 0, 5000);
-            batch.push_request(&Request { id, slot, kind, resp3, fence, patience_ms, body });
+            batch.push_request(&Request {
+                id,
+                slot,
+                database: Database::FIRST,
+                kind,
+                resp3,
+                fence,
+                patience_ms,
+                body,
+            });
             batch.push_reply(id, &Outcome::Done(body));
             batch.push_offer(Offer { id, bytes: id as u32 });
             batch.push_fetch(Fetch { id, wanted: id % 3 == 0 });
@@ -577,7 +598,16 @@ mod tests {
         let (kind, slot) = (RequestKind::Unit, Slot::default());
         let (id, resp3, fence, patience_ms) = (1, false, 0, 5000);
         let mut batch = Batch::default();
-        batch.push_request(&Request { id, slot, kind, resp3, fence, patience_ms, body });
+        batch.push_request(&Request {
+            id,
+            slot,
+            database: Database::FIRST,
+            kind,
+            resp3,
+            fence,
+            patience_ms,
+            body,
+        });
         batch.push_reply(2, &Outcome::Done(body));
         let mut stream = Vec::new();
         batch.write(&mut stream);

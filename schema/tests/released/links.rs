@@ -1,6 +1,7 @@
 //! Everything that the released nodes say on their links, as it is understood.
 
 use piccolo_schema::arena::Arena;
+use piccolo_schema::database::Database;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use piccolo_schema::link::{
@@ -62,7 +63,16 @@ fn batch() -> Batch {
     for (id, kind) in (1_u64 << 33..).zip(kinds) {
         let (slot, resp3, fence, patience_ms) = (Slot::of_hash(255), true, 19, 4321);
         let body = b"*1\r\n$4\r\nPING\r\n";
-        batch.push_request(&Request { id, slot, kind, resp3, fence, patience_ms, body });
+        batch.push_request(&Request {
+            id,
+            slot,
+            database: Database::FIRST,
+            kind,
+            resp3,
+            fence,
+            patience_ms,
+            body,
+        });
     }
     for outcome in [Outcome::Done(b"+PONG\r\n"), Outcome::Bounced(ROUTE), Outcome::Unknown] {
         batch.push_reply(20, &outcome);

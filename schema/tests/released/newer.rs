@@ -2,6 +2,7 @@
 
 use capnp::raw::get_struct_data_section as data;
 use piccolo_schema::arena::Arena;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Era, Slot, Term, Version};
 use piccolo_schema::kv::{self, Answer, Reason, Refusal};
 use piccolo_schema::link::{self, Batch, Item, Outcome, Request, RequestKind};
@@ -67,7 +68,16 @@ fn on_a_link_all_else_is_heard() {
         for id in [3, 4] {
             let (slot, kind, body) = (Slot::default(), RequestKind::Command, &b"body"[..]);
             let (resp3, fence, patience_ms) = (false, 0, 1);
-            batch.push_request(&Request { id, slot, kind, resp3, fence, patience_ms, body });
+            batch.push_request(&Request {
+                id,
+                slot,
+                database: Database::FIRST,
+                kind,
+                resp3,
+                fence,
+                patience_ms,
+                body,
+            });
             batch.push_reply(id, &Outcome::Done(b"+OK\r\n"));
         }
     });

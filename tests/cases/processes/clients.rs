@@ -44,7 +44,7 @@ fn redis_cli_shows_refusals_as_redis_does() {
     assert!(cli(&["GET"]).starts_with("ERR wrong number of arguments for 'get' command"));
     assert_eq!(cli(&["SET", "k", "v"]), "OK");
     assert_eq!(cli(&["INCR", "k"]), "ERR value is not an integer or out of range");
-    assert_eq!(cli(&["SELECT", "1"]), "ERR DB index is out of range");
+    assert_eq!(cli(&["SELECT", "32"]), "ERR DB index is out of range");
     // With -e, redis-cli ends with a failure on any error reply.
     let mut command = tool("redis-cli", node.client);
     let status = command.args(["-e", "LPUSH", "list", "x"]).status().unwrap();

@@ -21,15 +21,16 @@ const FAR: usize = 4_102_444_800_000;
 #[test]
 fn every_string_arrives_with_its_time_to_live_and_the_rest_is_counted() {
     let count = env::var("PICCOLO_IMPORT_KEYS").map_or(5000, |keys| keys.parse().unwrap());
-    let (mut redis, node) = (Redis::start("--maxmemory-policy allkeys-lfu"), node(&[]));
+    let (mut redis, node) =
+        (Redis::start("--maxmemory-policy allkeys-lfu --databases 33"), node(&[]));
     let keys = redis.set_strings(count);
     redis.set_other_types();
-    redis.tell("SELECT 3; SET elsewhere 1; SELECT 0");
+    redis.tell("SELECT 32; SET elsewhere 1; SELECT 0");
     for source in [redis.save(), redis.url()] {
         let said = says(&mut import(&source, &node), 1, "10 keys are left out");
         show(&said);
         let types = ["hash", "list", "set", "zset"].map(|name| format!("2 keys of type {name}:"));
-        let more = ["1 key of type stream", "1 key of database 3", &format!("imported {count} ")];
+        let more = ["1 key of type stream", "1 key of database 32", &format!("imported {count} ")];
         for words in types.iter().map(String::as_str).chain(more) {
             assert!(said.contains(words), "{words}: {said}");
         }
@@ -48,6 +49,26 @@ fn neither_ended_keys_nor_databases_beside_the_chosen_one_are_missed() {
     says(import(&redis.save(), &node).args(["--database", "2"]), 0, "1 key that had ended");
     says(&mut import(&(redis.url() + "/2"), &node), 0, "imported 1 key ");
     assert_eq!(node.connect().call(&["KEYS", "*"]), Reply::Array(vec![Reply::bulk(b"b")]));
+}
+
+#[test]
+fn each_database_keeps_its_number_unless_the_target_names_another() {
+    let (mut redis, node) = (Redis::start(""), node(&[]));
+    redis.tell("SET k 0; SELECT 3; SET k 3; SELECT 15; SET k 15");
+    let mut client = node.connect();
+    for source in [redis.save(), redis.url()] {
+        says(&mut import(&source, &node), 0, "imported 3 keys");
+        let whole = format!("redis://{}/16", node.client);
+        says(
+            Command::new(piccolo()).args(["import", &source, "--database", "3", "--to", &whole]),
+            0,
+            "imported 1 key ",
+        );
+        for (database, value) in [("0", "0"), ("3", "3"), ("15", "15"), ("16", "3")] {
+            assert_eq!(client.call(&["SELECT", database]), Reply::ok());
+            assert_eq!(client.call(&["GETDEL", "k"]), Reply::bulk(value.as_bytes()));
+        }
+    }
 }
 
 #[test]

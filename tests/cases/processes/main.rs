@@ -35,6 +35,7 @@ mod recovery;
 mod removal;
 mod rest;
 mod restart;
+mod scripts;
 mod traffic;
 mod upgrade;
 mod weather;

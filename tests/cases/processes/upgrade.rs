@@ -26,6 +26,9 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
     wait_for_keys(&cluster, 2000 + TAGGED as i64);
     replace(&mut cluster, 0, &piccolo());
     every_client_finds_all(&cluster);
+    for reply in try_what_is_new(&cluster.nodes[0]) {
+        assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+    }
     // Crashed, and started again as what it was not before.
     cluster.nodes[1].kill();
     replace(&mut cluster, 1, &piccolo());
@@ -36,12 +39,22 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         replace(&mut cluster, at, &piccolo());
         every_client_finds_all(&cluster);
     }
+    assert_eq!(
+        try_what_is_new(&cluster.nodes[0]),
+        [Reply::ok(), Reply::Integer(1), Reply::Integer(0)]
+    );
     let found = end_without_loss(&mut verify, READ_BACK_LIMIT);
     for node in &cluster.nodes {
         let printed = node.running().printed();
         assert!(!printed.contains("cannot be read"), "{}: {printed}", node.name);
     }
     show(&format!("upgrade: {} writes acknowledged\n", found["acknowledged"]));
+}
+
+fn try_what_is_new(node: &Node) -> [Reply; 3] {
+    let commands: [&[&str]; 3] =
+        [&["SELECT", "1"], &["EVAL", "return 1", "1", "k"], &["MOVE", "k", "2"]];
+    commands.map(|command| node.connect().call(command))
 }
 
 /// Stops a node, if it runs, and starts it anew as `program`.

@@ -41,6 +41,8 @@ impl NodeCollector {
         self.shards(&mut to);
         self.slots(&mut to);
         super::disk::log(&self.shared, &mut to);
+        super::databases::sizes(&status, &self.shared, &mut to);
+        super::databases::scripts(&self.shared, &mut to);
         cluster(&status, &mut to);
         gossip(&status.counts.gossip, &mut to);
         to

@@ -6,6 +6,7 @@
 //! `docs/guide/metrics.md` has the meaning of every family; a test holds the two together.
 
 mod collector;
+mod databases;
 mod disk;
 mod families;
 mod process;

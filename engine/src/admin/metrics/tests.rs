@@ -8,7 +8,9 @@ use piccolo_schema::kv::{self, GetKind, Hello, Op, PREFACE, PROTOCOL, Request};
 use piccolo_schema::time::{Moment, Now};
 
 use super::*;
-use crate::admin::status::{MemberState, MemberStatus, ReactorCounts, Status};
+use crate::admin::status::{
+    MemberState, MemberStatus, NodeHealth, ReactorCounts, Status, WholeDatabase,
+};
 use crate::shard::{Control, Door, Shard, ShardConfig};
 
 /// A shard that leads every slot, and the counts that it publishes.
@@ -70,8 +72,10 @@ fn status() -> Status {
         shards: 1,
     };
     let gossip = piccolo_gossip::Stats { bytes_in: 77, deaths: 3, ..Default::default() };
+    let databases = vec![WholeDatabase { number: 16, keys: 1, bytes: 80, room_bytes: None }];
     Status {
         version: "1.2.3".into(),
+        nodes: vec![NodeHealth { databases, ..NodeHealth::default() }],
         uptime_seconds: 9,
         ready: true,
         members: vec![member("a", MemberState::Alive), member("b", MemberState::Dead)],

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fmt;
 
 use piccolo_program::value::is_host_and_port;
+use piccolo_schema::database::Database;
 
 use super::error::ImportError;
 
@@ -37,8 +38,8 @@ impl Address {
 
     pub(super) fn of_target(text: &str) -> Result<Self, ImportError> {
         let address = Self::parse("the target", text, TARGET_PORT)?;
-        match address.database {
-            Some(1..) => Err(address.unfit("has database 0 alone")),
+        match address.database.map(Database::new) {
+            Some(None) => Err(address.unfit("has the databases 0 to 31")),
             _ => Ok(address),
         }
     }

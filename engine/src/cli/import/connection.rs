@@ -44,6 +44,17 @@ impl Connection {
         Self { address, wire: None, has_answered: false, patience }
     }
 
+    pub(super) fn database(&self) -> u64 {
+        self.address.database.unwrap_or(0)
+    }
+
+    /// What follows is for this database.
+    pub(super) fn select(&mut self, database: u64) {
+        if database != self.database() {
+            (self.address.database, self.wire) = (Some(database), None);
+        }
+    }
+
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, ImportError> {
         Ok(self.call_all(&[command(words)])?.concat())
     }

@@ -18,12 +18,11 @@ pub(super) struct RdbFile {
     file: File,
     /// None of a pipe, which can be read only once.
     bytes: Option<u64>,
-    database: u64,
 }
 
 impl RdbFile {
-    /// Opens `path`, or standard input for `-`, to take the keys of `database`.
-    pub(super) fn open(path: &Path, database: u64) -> Result<Self, ImportError> {
+    /// Opens `path`, or standard input for `-`.
+    pub(super) fn open(path: &Path) -> Result<Self, ImportError> {
         let (name, file) = if path == Path::new("-") {
             ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
         } else {
@@ -38,7 +37,7 @@ impl RdbFile {
         if file.is_terminal() {
             return Err(ImportError::Unfit(name, "is a terminal: pipe an RDB file into it"));
         }
-        Ok(Self { name, file, bytes: metadata.is_file().then_some(metadata.len()), database })
+        Ok(Self { name, file, bytes: metadata.is_file().then_some(metadata.len()) })
     }
 
     /// The checksum comes last, so a file is read twice: a damaged one then overwrites nothing.
@@ -47,7 +46,7 @@ impl RdbFile {
             self.read("checking", target.string_bytes_max, |_| Ok(()))?;
             (&self.file).rewind().map_err(|error| self.error(error.into()))?;
         }
-        self.read("importing", target.string_bytes_max, |record| self.take(record, target))
+        self.read("importing", target.string_bytes_max, |record| Self::take(record, target))
     }
 
     fn read(
@@ -71,12 +70,12 @@ impl RdbFile {
         }
     }
 
-    fn take(&self, record: Record, target: &mut Target) -> Result<(), ImportError> {
+    fn take(record: Record, target: &mut Target) -> Result<(), ImportError> {
         let note = match record {
-            Record::Entry(entry) => return self.take_entry(entry, target),
+            Record::Entry(entry) => return Self::take_entry(entry, target),
             Record::End { verified: true } => return Ok(()),
             Record::End { verified: false } => "the file has no checksum: damage may go unseen",
-            Record::Functions => "the file's functions are left out: Piccolo runs no scripts",
+            Record::Functions => "the file's functions are left out: Piccolo has no FCALL",
             Record::OfCluster => "the file is of one node of a cluster: import that of each master",
             Record::OfAppendOnly => "the file is only the base of an AOF: later writes are missing",
         };
@@ -84,10 +83,10 @@ impl RdbFile {
         Ok(())
     }
 
-    fn take_entry(&self, entry: Entry, target: &mut Target) -> Result<(), ImportError> {
+    fn take_entry(entry: Entry, target: &mut Target) -> Result<(), ImportError> {
         let reason = match entry.content {
             _ if entry.expiry.is_some_and(|at| at <= unix_millis()) => Reason::Ended,
-            _ if entry.database != self.database => Reason::Database(entry.database),
+            _ if !target.turn_to(entry.database)? => Reason::Database(entry.database),
             Content::String(key, value) => return target.put(&key, &value, entry.expiry),
             Content::TooLong => Reason::TooLong(target.string_bytes_max),
             Content::Other(name) => Reason::Type(name.to_owned()),

@@ -1,5 +1,6 @@
 //! A running server as the source, or the whole Redis Cluster that it is a node of.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::address::Address;
@@ -63,17 +64,23 @@ impl Server {
         if self.nodes.iter().any(|(_, info)| target.is(info)) {
             return Err(ImportError::Usage("the source and the target are the same server"));
         }
-        let mut total = 0;
+        // The first is read whatever was said of it: not every server counts its keys.
+        let (mut total, mut databases) = (0, BTreeSet::from([self.database]));
         for (database, keys) in self.nodes.iter().flat_map(|(_, info)| info.databases()) {
-            if database == self.database {
+            if target.place_of(database).is_some() {
+                databases.insert(database);
                 total += keys as u64;
             } else {
                 target.summary.leave_out(Reason::Database(database), keys);
             }
         }
         let mut progress = Progress::start("importing", total);
-        for (connection, _) in &mut self.nodes {
-            Scan::new(connection, target)?.run(&mut progress)?;
+        for database in databases {
+            target.turn_to(database)?;
+            for (connection, _) in &mut self.nodes {
+                connection.select(database);
+                Scan::new(connection, target)?.run(&mut progress)?;
+            }
         }
         self.verify()
     }

@@ -81,7 +81,7 @@ impl fmt::Display for Reason {
             ),
             Self::Database(number) => write!(
                 out,
-                "of database {number}: Piccolo has only one, into which --database {number} imports"
+                "of database {number}: --database {number} imports it into that of --to"
             ),
             Self::Further => write!(out, "of further databases and types"),
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use super::address::Address;
@@ -24,12 +25,19 @@ pub(super) struct Target {
     pub(super) string_bytes_max: usize,
     connection: Connection,
     at_start: Info,
+    /// The one database of the source that is taken. Without it each keeps its number.
+    chosen: Option<u64>,
     batch: Vec<Vec<u8>>,
     batch_bytes: usize,
 }
 
 impl Target {
-    pub(super) fn open(address: Address, patience: Duration) -> Result<Self, ImportError> {
+    pub(super) fn open(
+        address: Address,
+        chosen: Option<u64>,
+        patience: Duration,
+    ) -> Result<Self, ImportError> {
+        let chosen = chosen.or(address.database.map(|_| 0));
         let mut connection = Connection::new(address, patience);
         let at_start = Info::ask(&mut connection)?;
         if at_start.is_cluster() {
@@ -39,7 +47,7 @@ impl Target {
         let limit = setting(&connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
         let string_bytes_max = limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX);
         let (summary, batch) = Default::default();
-        Ok(Self { summary, string_bytes_max, connection, at_start, batch, batch_bytes: 0 })
+        Ok(Self { summary, string_bytes_max, connection, at_start, chosen, batch, batch_bytes: 0 })
     }
 
     /// Has `copy` put keys, and sees them all written. An error says how far it came.
@@ -56,6 +64,36 @@ impl Target {
 
     pub(super) fn is(&self, server: &Info) -> bool {
         server.run_id().is_some() && server.run_id() == self.at_start.run_id()
+    }
+
+    /// Into which database one of the source goes, if into any.
+    pub(super) fn place_of(&self, database: u64) -> Option<u64> {
+        match self.chosen {
+            Some(chosen) => (chosen == database).then(|| self.connection.database()),
+            None => Database::new(database).map(|_| database),
+        }
+    }
+
+    /// The keys that follow are of this database of the source. Returns whether it is taken.
+    pub(super) fn turn_to(&mut self, database: u64) -> Result<bool, ImportError> {
+        let Some(place) = self.place_of(database) else { return Ok(false) };
+        if place != self.connection.database() {
+            self.flush()?;
+            self.connection.select(place);
+        }
+        Ok(true)
+    }
+
+    /// Keys in all databases that may have been written to.
+    fn held(&mut self) -> Result<i64, ImportError> {
+        let databases: Vec<u64> = match self.chosen {
+            Some(_) => vec![self.connection.database()],
+            None => (0..Database::COUNT as u64).collect(),
+        };
+        databases.into_iter().try_fold(0, |held, database| {
+            self.connection.select(database);
+            Ok(held + value::integer(&self.connection.call(&[b"DBSIZE"])?).unwrap_or(0))
+        })
     }
 
     /// `expiry` is in milliseconds since 1970, so that no wait makes a life longer.
@@ -94,8 +132,7 @@ impl Target {
     fn verify(&mut self) -> Result<(), ImportError> {
         let now = Info::ask(&mut self.connection)?;
         if now.run_id() != self.at_start.run_id() {
-            let held = value::integer(&self.connection.call(&[b"DBSIZE"])?);
-            if held < Some(self.summary.imported as i64) {
+            if self.held()? < self.summary.imported as i64 {
                 let target = self.connection.address.to_string();
                 return Err(ImportError::Changed(target, "was restarted"));
             }

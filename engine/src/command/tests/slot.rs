@@ -6,20 +6,20 @@ use piccolo_schema::time::UnixMillis;
 use crate::command::*;
 use crate::keyspace::Changes;
 use crate::resp::{Limits, Parsed, Parser, Reply, value};
-use crate::store::{KeyHasher, SlotTable};
+use crate::store::{KeyHasher, Tables};
 
 pub(super) struct Slot {
-    table: SlotTable,
+    table: Tables,
     pub(super) now: UnixMillis,
     pub(super) version: Version,
     pub(super) changes: Changes,
-    pub(super) cleared: Vec<SlotTable>,
+    pub(super) cleared: Vec<Tables>,
     value_bytes_max: usize,
 }
 
 pub(super) fn slot() -> Slot {
     Slot {
-        table: SlotTable::new(),
+        table: Tables::new(),
         now: UnixMillis(1_000_000),
         version: Version::unpacked(1 << 40),
         changes: Changes::default(),
@@ -42,7 +42,7 @@ impl Slot {
         let mut reply = Reply::new(&mut out, false);
         let found = find_internal(args.get(0)).map_or_else(|| resolve(&args), Ok);
         match found.map(|command| command.place) {
-            Ok(Place::Slot(handler) | Place::Split(handler, _)) => {
+            Ok(Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler)) => {
                 let hasher = KeyHasher::new(ClusterId(7));
                 let changes = Some(&mut self.changes);
                 self.version = self.version.next();

@@ -7,7 +7,6 @@ use piccolo_schema::time::Moment;
 use super::{BLOCK_BYTES_AIM, GATHER, Journal};
 use crate::disk::item::LogItem;
 use crate::disk::stand::{Holdings, SlotState};
-use crate::store::record::Record;
 
 /// Bytes of entries in one piece of an image.
 const PIECE_BYTES_AIM: usize = 64 << 10;
@@ -78,10 +77,7 @@ impl Journal {
         self.make_room();
         let SlotState { slot, stand, table } = *state;
         let (before, records) = (self.open.bytes.len(), &mut self.piece);
-        let next = table.walk(&self.hasher, from, |_, entry| {
-            Record::Put(entry).write(records);
-            records.len() < PIECE_BYTES_AIM
-        });
+        let next = table.write_piece(&self.hasher, from, PIECE_BYTES_AIM, records);
         if !records.is_empty() {
             LogItem::Piece { cursor: next.unwrap_or(u64::MAX), records }
                 .write(slot, &mut self.open.bytes);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use piccolo_gossip::Roster;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use piccolo_schema::time::Now;
 
@@ -15,7 +16,7 @@ use crate::disk::{DiskError, Opening, SyncPolicy, Writer};
 use crate::lender::Lender;
 use crate::store::apply::apply_record;
 use crate::store::record::{Patch, Record};
-use crate::store::{Entry, KeyHasher, SlotTable};
+use crate::store::{Entry, KeyHasher, Tables};
 
 pub(super) const CLUSTER: ClusterId = ClusterId(1);
 const HASHER: KeyHasher = KeyHasher::new(CLUSTER);
@@ -35,7 +36,7 @@ pub(super) struct Life {
 
 /// A slot, and each state since the last one that was said to be on disk.
 struct Past {
-    table: SlotTable,
+    table: Tables,
     last: Version,
     /// The ticket of its block, and a digest.
     states: Vec<(u64, u64)>,
@@ -52,10 +53,13 @@ impl Past {
 
     fn note(&mut self, ticket: u64) {
         let mut digest = 0;
-        self.table.walk(&HASHER, 0, |hash, entry| {
-            digest ^= check(&entry.value[..8], hash ^ entry.version.packed());
-            true
-        });
+        for (database, table) in self.table.iter() {
+            table.walk(&HASHER, 0, |hash, entry| {
+                let place = hash.rotate_left(database.number().into());
+                digest ^= check(&entry.value[..8], place ^ entry.version.packed());
+                true
+            });
+        }
         self.states.push((ticket, digest));
     }
 }
@@ -117,10 +121,13 @@ impl Life {
         past.last = past.last.next();
         let (version, key) = (past.last, &[self.dice.below(if index == 0 { 16 } else { 2 }) as u8]);
         let value = &vec![version.seq as u8; 8 + self.dice.below(self.value_bytes)];
+        // Each key keeps to one database, so that there are no more entries than keys.
+        let database = Database::of_node([0, 5, 0, 32][usize::from(key[0] % 4)]).unwrap();
+        let table = past.table.select(database);
         let record = match self.dice.below(100) {
             0 => Record::Clear,
             1..10 => Record::Delete(key),
-            10..30 if past.table.get(HASHER.hash(key), key).is_some() => Record::Patch(Patch {
+            10..30 if table.get(HASHER.hash(key), key).is_some() => Record::Patch(Patch {
                 key,
                 offset: self.dice.below(8),
                 bytes: &value[..1],
@@ -129,9 +136,9 @@ impl Life {
             }),
             _ => Record::Put(Entry { key, value, meta: b"", expires: None, version }),
         };
-        apply_record(&mut past.table, HASHER, &record, &Lender::default()).unwrap();
+        apply_record(&mut past.table, HASHER, database, &record, &Lender::default()).unwrap();
         let mut records = Vec::new();
-        record.write(&mut records);
+        record.write_in(database, &mut records);
         let slot = past.state(index).slot;
         match self.dice.below(40) {
             0 => drop(journal.replace(&past.state(index))),

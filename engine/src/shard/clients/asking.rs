@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use piccolo_ring::group::Lane;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::{Outcome, RequestKind};
@@ -65,7 +66,7 @@ impl Clients {
         resp3: bool,
         reply_to: ReplyTo,
     ) {
-        let Ask { slot, kind, write, body, .. } = ask;
+        let Ask { slot, database, kind, write, body, .. } = ask;
         let body = match body {
             Cow::Borrowed(body) => {
                 around.lender.lend(body).unwrap_or_else(|| self.requests.bodies.keep(body))
@@ -73,7 +74,7 @@ impl Clients {
             Cow::Owned(body) => body.into(),
         };
         let until = around.context.now.moment + patience(body.len());
-        let head = Head { slot, kind, resp3, fence: 0, source: around.source(), until };
+        let head = Head { slot, database, kind, resp3, fence: 0, source: around.source(), until };
         let id = self.requests.insert(Asking::new(head, write, body, reply_to));
         self.send(slots, around, id, None);
     }
@@ -82,6 +83,9 @@ impl Clients {
     /// not sent for the first time, which its session has seen to be in order.
     fn send(&mut self, slots: &mut Slots, around: &mut Around, id: u64, ways: Option<&mut Ways>) {
         let Some(asking) = self.requests.get(id) else { return };
+        if asking.head.database != Database::FIRST && !around.context.members.have_databases() {
+            return self.fail(&mut around.context, id, ClusterError::OldMember);
+        }
         let (slot, order, bytes) = (asking.head.slot, asking.order, asking.body.len());
         let to = slots.destination(&around.context, slot, bytes);
         let fence = self.requests.rounds.of(slot);

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::key_slot::slot_of;
 
 use crate::command;
 use crate::command::{Command, Place, Refuse};
@@ -119,19 +119,23 @@ pub(super) fn resolve(
 }
 
 /// The slot that all keys of a command share, with the index of the first. None for a command that
-/// is not executed in its slot, such as WATCH.
+/// is never plain, such as WATCH.
 #[inline]
-pub(super) fn shared_slot(command: &Command, args: &Args<'_>) -> Option<(Slot, usize)> {
+pub(super) fn shared_slot(
+    command: &Command,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<(Slot, usize)> {
     let first = usize::from(command.keys.first);
     if first == 0 || !matches!(command.place, Place::Slot(_) | Place::Split(..)) {
         return None;
     }
-    let slot = slot_of(args.get(first));
+    let slot = database.home(args.get(first));
     if command.keys.is_one() {
         return Some((slot, first));
     }
     let mut keys = command.keys(args.len());
-    keys.all(|index| slot_of(args.get(index)) == slot).then_some((slot, first))
+    keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))
 }
 
 impl Item {

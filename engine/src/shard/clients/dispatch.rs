@@ -4,49 +4,30 @@
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 
-use piccolo_schema::ids::Slot;
+use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 
 use super::Clients;
 use super::batch::{Item, Rejection};
-use super::budget::QUEUE_OUT_OF_MEMORY;
 use super::connection::Connection;
-use super::redirect::{CROSS_SLOT, misplaced_command};
+use super::invocation::{Fate, Invocation};
+use super::redirect::misplaced_command;
+use super::session::Door;
 use super::sweeps::{sweep_kind, swept_slots};
+use crate::command::databases::SEVERAL_SLOTS;
 use crate::command::spec::Flags;
-use crate::command::{Command, Place, SessionCommand};
+use crate::command::{Command, Place, SessionCommand, Sweep};
 use crate::measures::calls::{CallResult, OTHER};
 use crate::resp::{Args, Span};
 use crate::shard::around::Around;
 use crate::shard::context::Context;
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::slots::Slots;
 use crate::shard::slots::plain::{Call, Siblings, run_at_sibling};
 use crate::shard::stream::StreamKey;
 use crate::shard::stream::inbox::Inbox;
 use crate::shard::task;
-use crate::shard::task::{Ask, Queued, Split, TRANSACTION_BYTES_MAX, Task, Transaction};
-
-/// A command that is not plain.
-pub(crate) struct Invocation<'a> {
-    pub(crate) key: StreamKey,
-    pub(crate) command: &'static Command,
-    pub(crate) args: Args<'a>,
-    /// Of all its keys, if they share one.
-    pub(crate) slot: Option<Slot>,
-    /// All of it, in RESP.
-    pub(crate) body: &'a [u8],
-}
-
-/// What has become of it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Fate {
-    /// It is answered, or has its place among the replies.
-    Taken,
-    /// It has to wait for what was asked before it, and is read again.
-    Waits,
-    /// It is about the connection, the node or the cluster.
-    ForConsole(SessionCommand),
-}
+use crate::shard::task::{Ask, One, Question, Split, Task, Transaction};
 
 impl Clients {
     /// Executes commands for as long as each is plain, here or in a sibling that can be had.
@@ -75,7 +56,7 @@ impl Clients {
             }
             let args = Args::new(unread, item.spans_of(spans))
                 .with_hash(u16::from(command.keys.first), keyed.hash);
-            let call = Call { command, args, slot: keyed.slot, lender };
+            let call = Call { command, args, slot: keyed.slot, database: session.database, lender };
             let start = outbox.bytes.len();
             let mut reply = outbox.reply(session.resp3);
             let plain = if let Some(place) = keyed.place {
@@ -176,7 +157,7 @@ impl Clients {
         around: &mut Around,
         call: &Invocation<'_>,
     ) -> Fate {
-        let Invocation { key, command, ref args, slot, body } = *call;
+        let Invocation { key, command, .. } = *call;
         let Some(Connection { outbox, session, .. }) = self.connections.get_mut(key) else {
             return Fate::Taken;
         };
@@ -184,35 +165,63 @@ impl Clients {
             return self.deny(key, "NOAUTH Authentication required.");
         }
         if around.context.reads_log() && !command.flags.contains(Flags::LOADING) {
-            session.transaction.iter_mut().for_each(Transaction::fail);
             return self.deny(key, "LOADING this node is reading its keys from disk");
         }
         if !session.admits(outbox.unsent_bytes(), self.requests.are_crowded()) {
             return Fate::Waits;
         }
-        if session.transaction.is_some() && !ends_transaction(command) {
-            self.queue(slots, &around.context, call);
-            return Fate::Taken;
+        let (door, database) = (session.door, session.next_database());
+        let is_queued = session.transaction.is_some() && !ends_transaction(command);
+        if !around.context.members.have_databases() && call.needs_databases() {
+            return self.deny(key, &ClusterError::OldMember.to_string());
         }
-        let (context, door) = (&around.context, session.door);
-        let keyed = matches!(command.place, Place::Slot(_) | Place::Split(..));
-        if keyed && let Some(text) = misplaced_command(slots, context, door, slot, command, args) {
+        let slot =
+            call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
+        let call = &Invocation { slot, ..*call };
+        match command.place {
+            Place::Script(given) => self.take_script(slots, around, call, given),
+            Place::Texts(which) if !(is_queued && command.stands_alone()) => {
+                self.take_text_command(slots, around, call, which)
+            }
+            _ if is_queued => self.queue(slots, &around.context, call, Vec::new()),
+            _ => self.send_on(slots, around, call, door, database),
+        }
+    }
+
+    /// Has a command executed where it belongs.
+    pub(super) fn send_on(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        call: &Invocation<'_>,
+        door: Door,
+        database: Database,
+    ) -> Fate {
+        let (Invocation { key, command, ref args, slot, body }, context) = (*call, &around.context);
+        let is_sent = !matches!(command.place, Place::Session(_));
+        if is_sent && let Some(text) = misplaced_command(slots, context, door, slot, command, args)
+        {
             return self.deny(key, &text);
         }
         let taken = match (command.place, slot) {
             (Place::Session(which), _) => return Fate::ForConsole(which),
             // Without a subcommand, only COMMAND comes through.
             (Place::Container(_), _) => return Fate::ForConsole(SessionCommand::Command),
-            (Place::Sweep(sweep), _) => match sweep_kind(context, sweep, args) {
+            // Page by page: the slot may be large.
+            (Place::Sweep(Sweep::Keys), Some(slot)) => {
+                let all = One::new(slot, database, Question::Keys(usize::MAX), args.get(1), true);
+                self.begin_task(&mut around.context, key, || Task::One(all))
+            }
+            (Place::Sweep(sweep), None) => match sweep_kind(context, sweep, args) {
                 Ok(kind) => {
-                    let sweep = task::Sweep::new(kind, swept_slots(slots, context, door));
+                    let sweep = task::Sweep::new(kind, database, swept_slots(slots, context, door));
                     self.begin_task(&mut around.context, key, || Task::Sweep(sweep))
                 }
                 Err(text) => return self.deny(key, text),
             },
-            (Place::Slot(_) | Place::Split(..), Some(slot)) => {
+            (_, Some(slot)) => {
                 let (kind, write) = (RequestKind::Command, command.is_write());
-                let ask = Ask { part: 0, slot, kind, write, body: Cow::Borrowed(body) };
+                let ask = Ask { part: 0, slot, database, kind, write, body: Cow::Borrowed(body) };
                 self.ask_in_order(slots, around, key, ask)
             }
             (Place::Split(_, merge), None) => {
@@ -220,50 +229,22 @@ impl Clients {
                     return self.deny(key, text);
                 }
                 let bytes_max = self.connections.budget.bytes_max();
-                let split = || Split::new(command, merge, args, &around.lender, bytes_max);
+                let split =
+                    || Split::new(command, merge, database, args, &around.lender, bytes_max);
                 self.begin_task(&mut around.context, key, || Task::Split(split()))
             }
-            (Place::Slot(_), None) => return self.deny(key, CROSS_SLOT),
+            (_, None) => return self.deny(key, SEVERAL_SLOTS),
         };
-        if taken { Fate::Taken } else { Fate::Waits }
+        Fate::of(taken)
     }
 
-    fn deny(&mut self, key: StreamKey, text: &str) -> Fate {
+    /// Refuses a command, and with it the transaction that it was for.
+    pub(super) fn deny(&mut self, key: StreamKey, text: &str) -> Fate {
+        if let Some(session) = self.connections.session(key) {
+            session.transaction.iter_mut().for_each(Transaction::fail);
+        }
         self.say_error(key, text);
         Fate::Taken
-    }
-
-    /// Queues a command for EXEC, or says why not; EXEC refuses then.
-    fn queue(&mut self, slots: &Slots, context: &Context, call: &Invocation<'_>) {
-        let Invocation { key, command, ref args, slot, body } = *call;
-        let Some(session) = self.connections.session(key) else { return };
-        let door = session.door;
-        let bytes = session.transaction.as_ref().map_or(0, |queued| queued.bytes) + body.len();
-        let crowded = !self.connections.budget.takes(bytes - body.len(), body.len());
-        let short = slots.refusal_ahead(context, command, slot, args);
-        let refusal = match command.place {
-            _ if bytes > TRANSACTION_BYTES_MAX => {
-                Some("ERR transaction of more than 64 MiB".to_owned())
-            }
-            _ if command.stands_alone() => {
-                Some("ERR Command not allowed inside a transaction".to_owned())
-            }
-            _ if crowded => Some(QUEUE_OUT_OF_MEMORY.to_owned()),
-            _ if short.is_some() => short.map(str::to_owned),
-            _ => misplaced_command(slots, context, door, slot, command, args),
-        };
-        let session = self.connections.session(key);
-        let Some(queued) = session.and_then(|session| session.transaction.as_mut()) else { return };
-        if let Some(text) = refusal {
-            queued.fail();
-            return self.say_error(key, &text);
-        }
-        if !queued.failed {
-            queued.bytes = bytes;
-            queued.commands.push(Queued { command, slot, body: body.to_vec() });
-            self.connections.count(key);
-        }
-        self.say(key, |reply| reply.status("QUEUED"));
     }
 }
 

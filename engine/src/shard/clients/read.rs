@@ -1,5 +1,7 @@
 //! Commands in RESP are read where they lie, and consumed once they are executed.
 
+use piccolo_schema::database::Database;
+
 use super::Clients;
 use super::batch::{BATCH_COMMANDS, Batch, Item, Keyed, Rejection, resolve, shared_slot};
 use super::connection::Connection;
@@ -71,8 +73,10 @@ impl Clients {
                         batch.spans.truncate(first);
                         return at == 0;
                     }
-                    let keyed =
-                        command.as_ref().ok().and_then(|row| locate(slots, context, row, &args));
+                    let keyed = command
+                        .as_ref()
+                        .ok()
+                        .and_then(|row| locate(slots, context, row, session.database, &args));
                     let item = Item::new(command, first..first + arguments, at..end);
                     batch.items.push(Item { keyed, ..item });
                     at = end;
@@ -153,11 +157,17 @@ impl Clients {
 
 /// Finds out where the keys of a command are, and asks the processor for what is looked at next.
 #[inline]
-fn locate(slots: &Slots, context: &Context, command: &Command, args: &Args<'_>) -> Option<Keyed> {
-    let (slot, first) = shared_slot(command, args)?;
+fn locate(
+    slots: &Slots,
+    context: &Context,
+    command: &Command,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<Keyed> {
+    let (slot, first) = shared_slot(command, database, args)?;
     let place = context.counters.tally.leads().contains(slot).then(|| slots.place(slot) as u32);
     match place {
-        Some(place) => prefetch(&slots.seats[place as usize]),
+        Some(place) => slots.seats[place as usize].prefetch_itself(),
         None => prefetch(slots.routes.get(slot)),
     }
     Some(Keyed { slot, place, hash: context.hasher.hash(args.get(first)) })

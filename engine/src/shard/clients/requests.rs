@@ -396,7 +396,8 @@ mod tests {
             let key = number.to_string();
             let body = task::command(&[b"SET", key.as_bytes(), b"v"]);
             let (slot, kind) = (slot_of(key.as_bytes()), RequestKind::Command);
-            let ask = Ask { part: 0, slot, kind, write: true, body: body.into() };
+            let database = piccolo_schema::database::Database::FIRST;
+            let ask = Ask { part: 0, slot, database, kind, write: true, body: body.into() };
             shard.clients.ask(&mut shard.slots, &mut shard.around, ask, false, nobody());
         }
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });

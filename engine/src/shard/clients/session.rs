@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::kv::PREFACE;
 use piccolo_schema::time::Moment;
 
@@ -76,6 +77,9 @@ pub(crate) struct Session {
     pub(crate) name: Vec<u8>,
     pub(crate) library: (Vec<u8>, Vec<u8>),
     pub(crate) resp3: bool,
+    pub(crate) database: Database,
+    /// The cluster has been asked for the text of the script that is next.
+    pub(super) has_sought_script: bool,
     pub(crate) authenticated: bool,
     pub(crate) parser: Parser,
     /// Commands that are read at once at most. Those behind one that has to wait are read again
@@ -115,6 +119,8 @@ impl Session {
             name: Vec::new(),
             library: (Vec::new(), Vec::new()),
             resp3: false,
+            database: Database::FIRST,
+            has_sought_script: false,
             authenticated: settings.password.is_none(),
             parser: Parser::new(settings.limits),
             ahead: BATCH_COMMANDS as u8,
@@ -171,6 +177,11 @@ impl Session {
             self.pause = Pause::No;
         }
         over
+    }
+
+    /// The database of its next command, which may be queued behind a SELECT.
+    pub(super) fn next_database(&self) -> Database {
+        self.transaction.as_ref().and_then(|queued| queued.selected).unwrap_or(self.database)
     }
 
     /// Forgets what RESET forgets.

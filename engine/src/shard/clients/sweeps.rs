@@ -5,7 +5,8 @@ use piccolo_schema::ids::Slot;
 
 use super::session::Door;
 use crate::command::Sweep;
-use crate::resp::{Args, number};
+use crate::command::sweep_options::{ScanOptions, flush_mode};
+use crate::resp::Args;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::task;
@@ -18,43 +19,20 @@ pub(crate) fn sweep_kind(
     sweep: Sweep,
     args: &Args<'_>,
 ) -> Result<SweepKind, &'static str> {
-    const SYNTAX: &str = "ERR syntax error";
     Ok(match sweep {
         Sweep::DbSize => SweepKind::DbSize,
-        Sweep::FlushAll => match args.len() {
-            1 => SweepKind::FlushAll,
-            2 if args.get(1).eq_ignore_ascii_case(b"sync")
-                || args.get(1).eq_ignore_ascii_case(b"async") =>
-            {
-                SweepKind::FlushAll
-            }
-            _ => return Err(SYNTAX),
-        },
+        Sweep::FlushAll if context.members.have_databases() => {
+            flush_mode(args, 1).map(|()| SweepKind::FlushAll)?
+        }
+        Sweep::FlushAll | Sweep::FlushDb => flush_mode(args, 1).map(|()| SweepKind::FlushDb)?,
         Sweep::Keys => SweepKind::Keys { pattern: args.get(1).to_vec() },
         // Different for every command, the same in a replay.
         Sweep::RandomKey => SweepKind::RandomKey {
             seed: context.hasher.hash(&context.counters.commands.to_le_bytes()),
         },
         Sweep::Scan => {
-            let cursor = cursor(args.get(1)).ok_or("ERR invalid cursor")?;
-            let (mut count, mut filter) = (Some(10), Vec::new());
-            let mut rest = args.iter().skip(2);
-            while let (Some(option), value) = (rest.next(), rest.next()) {
-                let value = value.ok_or(SYNTAX)?;
-                if option.eq_ignore_ascii_case(b"count") {
-                    let given = number::parse_i64(value)
-                        .ok_or("ERR value is not an integer or out of range")?;
-                    count = usize::try_from(given).ok().filter(|count| *count > 0);
-                    let Some(_) = count else { return Err(SYNTAX) };
-                } else if option.eq_ignore_ascii_case(b"match")
-                    || option.eq_ignore_ascii_case(b"type")
-                {
-                    filter.extend([option.to_vec(), value.to_vec()]);
-                } else {
-                    return Err(SYNTAX);
-                }
-            }
-            scan_page(context, cursor, count.unwrap_or(10), filter)
+            let ScanOptions { cursor, count, filter } = ScanOptions::parse(args)?;
+            scan_page(context, cursor, count, filter.into_iter().map(<[u8]>::to_vec).collect())
         }
     })
 }
@@ -80,13 +58,4 @@ pub(super) fn scan_page(
 /// Keys of a slot led here, on average.
 fn slot_keys(context: &Context) -> usize {
     context.counters.tally.led() / (context.counters.slots_led as usize).max(1)
-}
-
-/// A cursor as Redis reads it: nothing is 0, and a negative one lies behind every key.
-fn cursor(text: &[u8]) -> Option<u64> {
-    match text {
-        b"" => Some(0),
-        [b'-', digits @ ..] => number::parse_u64(digits).map(u64::wrapping_neg),
-        _ => number::parse_u64(text),
-    }
 }

@@ -8,7 +8,7 @@ use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::stream::StreamKey;
-use crate::shard::task::{Form, Shards, Task};
+use crate::shard::task::{Form, Shards, Task, Texts, Wanted};
 
 impl Clients {
     /// Begins a task once everything before it is answered; nothing behind it is executed until
@@ -68,6 +68,9 @@ impl Clients {
             Some((part, answer)) => task.take(part, &answer),
             None => task.begin_turn(),
         }
+        if let Task::Texts(Texts { wanted: Wanted::Fetched(name, Some(text)), .. }) = task {
+            slots.scripts.remember(*name, text);
+        }
         let asks = task.poll();
         let (rests, done) = (task.rests(), task.done());
         if !task.gathers()
@@ -97,6 +100,9 @@ impl Clients {
         let Some(pending) = session.replies.pending(ticket) else { return };
         let State::Task(task) = &mut pending.state else { return };
         let bytes = task.take_reply(resp3);
+        if let Task::Exec(exec) = &**task {
+            session.database = exec.selected().unwrap_or(session.database);
+        }
         let watched = match &mut **task {
             Task::Watch(watch) if watch.error.is_none() => std::mem::take(&mut watch.keys),
             _ => Vec::new(),

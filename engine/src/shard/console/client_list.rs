@@ -37,7 +37,7 @@ fn write_line(session: &Session, buffers: &Buffers, now: Moment) -> String {
     let queued = transaction.map_or(0, |queued| queued.bytes);
     let fixed = size_of::<Connection>() + size_of::<Session>();
     format!(
-        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 \
+        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 \
          multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem={queued} rbs={sent_room} \
          rbp={sent_room} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
          user=default redir=-1 resp={} lib-name={} lib-ver={} watch={}{}\n",
@@ -49,6 +49,7 @@ fn write_line(session: &Session, buffers: &Buffers, now: Moment) -> String {
         now.since(session.opened).as_secs(),
         now.since(session.active).as_secs(),
         flags(session),
+        session.database,
         transaction.map_or(-1, |queued| queued.commands.len() as i64),
         asking + unread,
         room - unread,

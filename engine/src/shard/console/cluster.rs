@@ -23,7 +23,7 @@ impl Dialogue<'_> {
     /// Returns false if the command has to wait for what was asked before it.
     pub(crate) fn cluster(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.key) else { return true };
-        let (door, resp3) = (session.door, session.resp3);
+        let (door, resp3, database) = (session.door, session.resp3, session.database);
         if door != Door::Cluster {
             self.say_error(DISABLED);
             return true;
@@ -44,7 +44,7 @@ impl Dialogue<'_> {
         };
         if let Some((slot, question, here)) = question {
             return self.clients.begin_task(&mut self.around.context, self.key, || {
-                Task::One(One::new(slot, question, here))
+                Task::One(One::new(slot, database, question, b"*", here))
             });
         }
         let mut bytes = Vec::new();

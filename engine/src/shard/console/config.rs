@@ -34,7 +34,8 @@ fn all(context: &Context, door: Door) -> Vec<(&'static str, Vec<u8>)> {
     let mut all = vec![
         ("appendonly", text(if settings.disk.is_some() { "yes" } else { "no" })),
         ("cluster-enabled", text(if door == Door::Cluster { "yes" } else { "no" })),
-        ("databases", text("1")),
+        ("cluster-databases", text("16")),
+        ("databases", text(if door == Door::Cluster { "16" } else { "32" })),
         ("latency-monitor-threshold", text("0")),
         ("latency-tracking", text("no")),
         ("maxclients", text(&settings.doors.clients_max.to_string())),

@@ -1,10 +1,13 @@
 //! One command for the console, and which file answers it.
 
+use piccolo_schema::database::Database;
+
 use super::Console;
 use crate::command::SessionCommand;
 use crate::resp::{Args, Reply};
 use crate::shard::around::Around;
 use crate::shard::clients::Clients;
+use crate::shard::clients::select::selectable;
 use crate::shard::clients::session::ReplyMode;
 use crate::shard::mesh::errand::Errand;
 use crate::shard::slots::Slots;
@@ -63,7 +66,9 @@ impl Dialogue<'_> {
             C::Shutdown => self.shutdown(args),
             C::Hello => self.hello(args),
             C::Auth => self.auth(args),
+            C::Select => self.select(args.get(1)),
             C::Reset => {
+                self.clients.select(self.key, Database::FIRST);
                 let open = self.around.context.settings.password.is_none();
                 self.say(|reply| reply.status("RESET"));
                 if let Some(session) = self.clients.connections.session(self.key) {
@@ -81,6 +86,17 @@ impl Dialogue<'_> {
             }
         }
         true
+    }
+
+    fn select(&mut self, word: &[u8]) {
+        let Some(session) = self.clients.connections.session(self.key) else { return };
+        match selectable(&self.around.context, session.door, word) {
+            Ok(database) => {
+                self.clients.select(self.key, database);
+                self.say_ok();
+            }
+            Err(text) => self.say_error(&text),
+        }
     }
 
     /// Asks every shard of this node. Returns false if that has to wait.

@@ -42,6 +42,8 @@ impl Console {
             Errand::Slowlog(count) => context.slowlog.write(*count, reply),
             Errand::SlowlogLength => reply.integer(context.slowlog.len() as i64),
             Errand::SlowlogReset => context.slowlog.clear(),
+            Errand::RememberScript(name, text) => slots.scripts.remember(*name, text),
+            Errand::ForgetScripts => slots.scripts.forget(),
         }
         answer
     }

@@ -1,9 +1,11 @@
 //! INFO: what the node says about itself, in the fields that tools look for.
 //!
-//! What is not there at all (scripts, a backlog, files) has no field, but for the few without which
+//! What is not there at all (forks, a backlog, files) has no field, but for the few without which
 //! a tool fails.
 
 use std::fmt::Write as _;
+
+use piccolo_schema::database::Database;
 
 use crate::command;
 use crate::measures::calls::CallResult;
@@ -13,6 +15,7 @@ use crate::resp::Args;
 use crate::shard::clients::session::Door;
 use crate::shard::context::Context;
 use crate::shard::mesh::errand::Baseline;
+use crate::store::Policy;
 
 /// The version of Redis whose commands and replies are spoken. Clients look at it.
 pub(super) const REDIS_VERSION: &str = "7.2.4";
@@ -24,6 +27,8 @@ pub(super) struct Subject<'a> {
     pub(super) baseline: &'a Baseline,
     /// By which the client came that asks.
     pub(super) door: Door,
+    /// Whether keys of its database may be evicted: queues look at the policy, and warn.
+    pub(super) is_cache: bool,
 }
 
 /// Writes the lines of one section.
@@ -140,7 +145,7 @@ fn clients(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
     line(text, format_args!("blocked_clients:{}", sum(context, |s| s.pulse().blocked.get())));
 }
 
-fn memory(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
+fn memory(&Subject { context, is_cache, .. }: &Subject<'_>, text: &mut String) {
     let used = sum(context, |shared| shared.bytes.get());
     let peak = context.shared.iter().map(|shared| shared.pulse().bytes_peak.get());
     let peak = peak.max().unwrap_or(0).max(used);
@@ -155,8 +160,13 @@ fn memory(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
         line(text, format_args!("{name}:{bytes}"));
         line(text, format_args!("{name}_human:{}", human(bytes)));
     }
-    line(text, format_args!("used_memory_lua:0"));
-    line(text, format_args!("maxmemory_policy:{}", context.memory.policy));
+    line(text, format_args!("used_memory_lua:{}", sum(context, |s| s.scripts.bytes.get())));
+    line(
+        text,
+        format_args!("number_of_cached_scripts:{}", context.published().scripts.texts.get()),
+    );
+    let policy = if is_cache { context.memory.policy } else { Policy::Refuse };
+    line(text, format_args!("maxmemory_policy:{policy}"));
     // A Redis that holds nothing counts a megabyte of its own: alerts are made for such ratios.
     let ratio = resident as f64 / used.max(1 << 20) as f64;
     line(text, format_args!("mem_fragmentation_ratio:{ratio:.2}"));
@@ -243,9 +253,13 @@ fn cluster(&Subject { context, door, .. }: &Subject<'_>, text: &mut String) {
 }
 
 fn keyspace(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
-    let keys = sum(context, |s| s.keys.get());
-    if keys > 0 {
-        line(text, format_args!("db0:keys={keys},expires=0,avg_ttl=0"));
+    context.published().publish_held(&context.counters);
+    let mut keys: Vec<usize> = Database::all()
+        .map(|database| Shared::size_led(&context.shared, database).entries)
+        .collect();
+    keys[0] = (sum(context, |s| s.keys.get()) as usize).saturating_sub(keys.iter().sum());
+    for (number, keys) in keys.iter().enumerate().filter(|(_, keys)| **keys > 0) {
+        line(text, format_args!("db{number}:keys={keys},expires=0,avg_ttl=0"));
     }
 }
 

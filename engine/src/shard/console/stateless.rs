@@ -7,6 +7,7 @@ use super::{config, info, latency, persistence};
 use crate::command;
 use crate::command::SessionCommand;
 use crate::resp::{Args, Reply, number};
+use crate::shard::clients::select::selectable;
 use crate::shard::clients::session::Door;
 /// Clients and health checks know the first word, and try again.
 const LOADING: &str = "LOADING this node has not found its cluster yet";
@@ -29,18 +30,20 @@ impl Dialogue<'_> {
                 reply.error("ERR wrong number of arguments for 'ping' command");
             }
             SessionCommand::Ping | SessionCommand::Echo => reply.bulk(args.get(1)),
-            SessionCommand::Select if args.get(1) == b"0" => reply.ok(),
-            SessionCommand::Select if number::parse_i64(args.get(1)).is_none() => {
-                reply.error("ERR value is not an integer or out of range");
-            }
-            SessionCommand::Select => reply.error("ERR DB index is out of range"),
+            SessionCommand::Select => match selectable(&self.around.context, door, args.get(1)) {
+                Ok(_) => reply.ok(),
+                Err(text) => reply.error(&text),
+            },
+            SessionCommand::SwapDb => reply.error("ERR SWAPDB is not allowed in cluster mode"),
             SessionCommand::Command => command::docs::command(args, reply),
             // EXEC forgets what was watched, whatever is queued.
             SessionCommand::Unwatch => reply.ok(),
             SessionCommand::Config => config::get(&self.around.context, args, door, reply),
             SessionCommand::Info => {
                 let (context, baseline) = (&self.around.context, &self.console.baseline);
-                let text = info::info(&Subject { context, baseline, door }, args);
+                let client = self.clients.connections.get(self.key);
+                let is_cache = client.is_none_or(|client| client.session.database.is_cache());
+                let text = info::info(&Subject { context, baseline, door, is_cache }, args);
                 reply.verbatim(*b"txt", &text);
             }
             SessionCommand::Help => command::help::write(args, reply),
@@ -59,12 +62,7 @@ impl Dialogue<'_> {
                     Door::Client => reply.error(DISABLED),
                 }
             }
-            SessionCommand::Time => {
-                let wall = self.around.context.now.wall.0;
-                reply.array(2);
-                reply.bulk((wall / 1000).to_string().as_bytes());
-                reply.bulk((wall % 1000 * 1000).to_string().as_bytes());
-            }
+            SessionCommand::Time => reply.time(self.around.context.now.wall),
             _ => reply.error("ERR Command not allowed inside a transaction"),
         }
     }

@@ -4,6 +4,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
 use super::dialogue::Dialogue;
+use crate::command::databases::SEVERAL_SLOTS;
 use crate::command::run::discarded;
 use crate::command::{Place, SessionCommand};
 use crate::resp::{Args, Reply};
@@ -67,15 +68,16 @@ impl Dialogue<'_> {
         }
         let only = swept_slots(self.slots, &self.around.context, door);
         let local = self.local_replies(&queue, resp3, door);
-        let exec = Exec::new(queue, watched.into_keys(), local, resp3, |queued| {
+        let mut exec = Exec::new(queue, watched.into_keys(), local, resp3, |queued| {
             match queued.command.place {
                 Place::Sweep(sweep) => task::with_args(queued, |args| {
                     let kind = sweep_kind(&self.around.context, sweep, args).ok()?;
-                    Some(Spanning::Sweep(task::Sweep::new(kind, only.clone())))
+                    Some(Spanning::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
                 }),
                 _ => task::split_queued(queued, self.clients.connections.budget.bytes_max()),
             }
         });
+        exec.selects = transaction.selected;
         let begun =
             self.clients.begin_task(&mut self.around.context, self.key, || Task::Exec(exec));
         self.clients.connections.gathered(self.key, bytes);
@@ -107,10 +109,10 @@ impl Dialogue<'_> {
                         reply.error(text);
                     }
                 }
-                Place::Slot(_) if queued.slot.is_none() => {
-                    reply.error(CROSS_SLOT);
+                Place::Slot(_) | Place::Across(_) if queued.slot.is_none() => {
+                    reply.error(SEVERAL_SLOTS);
                 }
-                Place::Slot(_) | Place::Split(..) => {}
+                _ => reply.raw(&queued.reply),
             });
             if !bytes.is_empty() {
                 local.push((place, bytes));
@@ -125,7 +127,8 @@ impl Dialogue<'_> {
             self.say_error("ERR WATCH inside MULTI is not allowed");
             return true;
         }
-        let (door, before) = (session.door, session.watched.kept_bytes());
+        let (door, database, before) =
+            (session.door, session.database, session.watched.kept_bytes());
         let bytes = args.iter().skip(1).map(|key| key.len() + WATCHED_BYTES).sum();
         if !self.clients.connections.budget.takes(before, bytes) {
             self.say_error(QUEUE_OUT_OF_MEMORY);
@@ -137,8 +140,7 @@ impl Dialogue<'_> {
             self.say_error(&text);
             return true;
         }
-        let watched =
-            |key: &[u8]| Watched { key: key.to_vec(), slot: slot_of(key), version: Version::ZERO };
+        let watched = |key: &[u8]| Watched { key: key.to_vec(), database, version: Version::ZERO };
         let watch = || Task::Watch(Watch::new(args.iter().skip(1).map(watched).collect()));
         let begun = self.clients.begin_task(&mut self.around.context, self.key, watch);
         if begun {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use piccolo_gossip::State;
 use piccolo_ring::placement::Placement;
+use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
 use piccolo_schema::ids::NodeId;
 
 use crate::support::Bonds;
@@ -96,6 +97,11 @@ pub enum Calls {
 }
 
 impl Members {
+    /// Whether all know databases and scripts. One that does not would take any for the first.
+    pub(crate) fn have_databases(&self) -> bool {
+        self.peers.is_empty() || !self.features & (DATABASES | SCRIPT_TEXTS) == 0
+    }
+
     /// Whether the entries of another node take more memory than they may.
     pub fn is_full(&self, node: NodeId) -> bool {
         self.full.get(&node).is_some_and(|percent| *percent > 100)

@@ -75,7 +75,7 @@ fn expire_at(
         return (0, 0);
     }
     let mut swept = (0, 0);
-    slots.change(around, place, |keyspace| swept = keyspace.sweep(entries_max));
+    slots.change(around, place, |keyspace, _| swept = keyspace.sweep(entries_max));
     swept
 }
 
@@ -103,7 +103,7 @@ mod tests {
     fn put(shard: &mut Shard, key: &str, millis: u64) {
         let place = shard.slots.place(slot_of(key.as_bytes()));
         let ends = UnixMillis(shard.around.context.now.wall.0 + millis);
-        shard.slots.change(&mut shard.around, place, |keyspace| {
+        shard.slots.change(&mut shard.around, place, |keyspace, _| {
             let key = keyspace.key(key.as_bytes());
             keyspace.put(key, b"v", Some(ends));
         });

@@ -16,7 +16,6 @@ use super::repeats::REPEAT;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
-use crate::store::record::Record;
 
 /// Slots that a turn looks at, whether they should move, at most: some tenths of a millisecond.
 const LOOKS_MAX: usize = 256;
@@ -110,7 +109,7 @@ impl Moves {
             let Some(slot) = slots.marks.wishes.pop() else { return };
             let step = slots.step_of(around, slot).filter(|step| *step != Step::Settled);
             let Some(step) = step.filter(|_| !self.under_way.contains(&slot)) else { continue };
-            if self.is_blocked(around, slot, step) {
+            if self.is_blocked(slots, around, slot, step) {
                 self.queue.blocked.push(slot);
             } else if is_urgent(slots, around, slot) {
                 self.queue.patient.remove(slot);
@@ -142,7 +141,7 @@ impl Moves {
             match step {
                 Step::Settled => return false,
                 Step::Wait => return true,
-                step if self.is_blocked(around, slot, step) => {
+                step if self.is_blocked(slots, around, slot, step) => {
                     self.queue.blocked.push(slot);
                     return false;
                 }
@@ -164,8 +163,15 @@ impl Moves {
     }
 
     /// Whether a step needs a node that cannot be reached now, or comes too early.
-    fn is_blocked(&self, around: &Around, slot: Slot, step: Step) -> bool {
+    fn is_blocked(&self, slots: &Slots, around: &Around, slot: Slot, step: Step) -> bool {
+        let has_others = || slots.seats[slots.place(slot)].table.next_from(1).is_some();
         match step {
+            // A member that knows only the first database would lose the others.
+            Step::Learn(_) | Step::Resync(_) | Step::Promote(_) | Step::Transfer(_)
+                if !around.context.members.have_databases() && has_others() =>
+            {
+                true
+            }
             Step::Transfer(to) if self.queue.is_gift_of(slot, to) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 around.presence(node) == Presence::Away
@@ -271,10 +277,12 @@ impl Moves {
         cursor: u64,
     ) -> Option<u64> {
         let mut records = Vec::new();
-        let next = slots.seats[place].table.walk(&around.context.hasher, cursor, |_, entry| {
-            Record::Put(entry).write(&mut records);
-            records.len() < PIECE_BYTES_AIM
-        });
+        let next = slots.seats[place].table.write_piece(
+            &around.context.hasher,
+            cursor,
+            PIECE_BYTES_AIM,
+            &mut records,
+        );
         self.bytes_left = self.bytes_left.saturating_sub(records.len() + 64);
         around.context.counters.snapshot_bytes += records.len() as u64;
         let records = Records::from(records);

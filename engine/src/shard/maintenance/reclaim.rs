@@ -51,8 +51,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Reclaim {
     mover: Mover,
-    /// The seat that it is at.
+    /// The seat that it is at, and the lowest database there that it has not passed.
     place: usize,
+    database: u8,
     /// When the next step is due; never if no round is under way.
     pub(crate) due: Moment,
     began: Moment,
@@ -70,6 +71,7 @@ impl Reclaim {
         Self {
             mover: Mover::default(),
             place: 0,
+            database: 0,
             due: Moment::NEVER,
             began: Moment(0),
             step_bytes: 0,
@@ -95,7 +97,8 @@ impl Reclaim {
     #[cold]
     pub(crate) fn step(&mut self, slots: &mut Slots, context: &Context) {
         let resident = resident_bytes(context);
-        let Self { mover, place, due, began, step_bytes, rests_until, resident_then } = self;
+        let Self { mover, place, database, due, began, step_bytes, rests_until, resident_then } =
+            self;
         let (mut work, mut empty) = ((*step_bytes).max(STEP_BYTES), 0);
         while work > 0 && empty < EMPTY_MAX {
             let Some(seat) = slots.seats.get_mut(*place) else {
@@ -106,9 +109,14 @@ impl Reclaim {
                 (*place, *due, *resident_then, mover.moved) = (0, Moment::NEVER, resident, 0);
                 return;
             };
-            empty += usize::from(seat.table.is_empty());
-            let passed = seat.table.change_uncounted(|table| mover.pass(table, &mut work));
-            *place += usize::from(passed);
+            if let Some(next) = seat.table.next_from(*database) {
+                let passed =
+                    seat.table.change_uncounted(next, |table| mover.pass(table, &mut work));
+                *database = next.number() + u8::from(passed);
+            } else {
+                empty += usize::from(*database == 0);
+                (*place, *database) = (*place + 1, 0);
+            }
         }
         *due = context.now.moment + STEP;
     }

@@ -1,7 +1,10 @@
 //! Questions to a shard as such, which every shard of a node is asked for one command.
 
+use std::sync::Arc;
+
 use piccolo_schema::time::Moment;
 
+use crate::command::script::texts::Name;
 use crate::measures::calls::CallResult;
 use crate::shard::context::settings::Setting;
 
@@ -31,6 +34,10 @@ pub(crate) enum Errand {
     SlowlogLength,
     /// Forget its slow log.
     SlowlogReset,
+    /// Know a script by its name.
+    RememberScript(Name, Arc<[u8]>),
+    /// Know none.
+    ForgetScripts,
 }
 
 /// Which connections CLIENT KILL means: those that match everything stated.

@@ -33,6 +33,12 @@ pub(crate) enum ClusterError {
          try again."
     )]
     NotServed(Slot),
+    /// A member would misread it.
+    #[error(
+        "ERR a member of the cluster runs a version that has no scripts, and database 0 alone. \
+         Nothing was changed; upgrade every node first."
+    )]
+    OldMember,
     /// A request of so many bytes does not fit into a frame.
     #[error(
         "ERR a request of {0} bytes is longer than the {BODY_BYTES_MAX} that travel between \

@@ -52,6 +52,13 @@ impl Mesh {
         }
     }
 
+    /// Gives every sibling an errand whose answer nobody waits for.
+    pub(crate) fn tell_all(&mut self, errand: &errand::Errand) {
+        for (_, batch) in (0..).zip(&mut self.outbound).filter(|(shard, _)| *shard != self.index) {
+            batch.errands.push((usize::MAX, errand.clone()));
+        }
+    }
+
     /// What is to be said to a sibling, if anything.
     pub(crate) fn take_outbound(&mut self, to: u16) -> Option<MeshBatch> {
         let batch = &mut self.outbound[usize::from(to)];

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::{Request, RequestKind};
 use piccolo_schema::time::Moment;
@@ -24,6 +25,8 @@ pub(crate) struct Work<'a> {
 pub(crate) struct Head {
     /// Where the work is.
     pub(crate) slot: Slot,
+    /// In which its commands begin.
+    pub(crate) database: Database,
     /// What kind it is.
     pub(crate) kind: RequestKind,
     /// How the reply is to be written.
@@ -40,17 +43,17 @@ impl<'a> Work<'a> {
     /// What a request of a peer asks for, which has come just `now`.
     #[inline]
     pub(crate) fn of_request(request: &Request<'a>, source: Source, now: Moment) -> Self {
-        let Request { id: _, slot, kind, resp3, fence, patience_ms, body } = *request;
+        let Request { id: _, slot, database, kind, resp3, fence, patience_ms, body } = *request;
         let until = now + Duration::from_millis(u64::from(patience_ms));
-        Self { head: Head { slot, kind, resp3, fence, source, until }, body }
+        Self { head: Head { slot, database, kind, resp3, fence, source, until }, body }
     }
 
     /// The request that asks a peer for it `now`: nodes have no time in common.
     #[inline]
     pub(crate) fn request(&self, id: u64, now: Moment) -> Request<'a> {
-        let Head { slot, kind, resp3, fence, source: _, until } = self.head;
+        let Head { slot, database, kind, resp3, fence, source: _, until } = self.head;
         let patience_ms = until.since(now).as_millis().min(u16::MAX.into()) as u16;
-        Request { id, slot, kind, resp3, fence, patience_ms, body: self.body }
+        Request { id, slot, database, kind, resp3, fence, patience_ms, body: self.body }
     }
 }
 

@@ -9,7 +9,7 @@ use piccolo_schema::ids::{Era, Slot, Version};
 use super::durability::Durability;
 use crate::disk::stand::{SlotState, Stand};
 use crate::shard::mesh::work::Work;
-use crate::store::SlotTable;
+use crate::store::Tables;
 
 /// A change of one slot, as soon as its entries have it. It may not be committed yet.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ pub enum Delta<'a> {
     Records(&'a [u8]),
     /// Anything, and this is what the slot holds in this era: a snapshot was taken over, the copy
     /// was given up, or there was more than records are kept of.
-    Whole(Era, &'a SlotTable),
+    Whole(Era, &'a Tables),
 }
 
 /// Who is told every change of a shard's slots, by whichever thread has the shard.

@@ -10,12 +10,13 @@ use super::Slots;
 use super::acknowledgement::awaited;
 use super::change_feed::{Delta, SlotChange};
 use super::seat::Seat;
+use crate::command::script::Scripts;
 use crate::keyspace::Keyspace;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::store::apply::apply;
 use crate::store::record::NotARecord;
-use crate::store::{HELD_BYTES_MIN, SlotTable};
+use crate::store::{HELD_BYTES_MIN, Tables};
 
 impl Slots {
     /// Opens the slot at `place`, which is led here, for `run`; numbers and spreads what it
@@ -26,7 +27,7 @@ impl Slots {
         &mut self,
         around: &mut Around,
         place: usize,
-        run: impl FnOnce(&mut Keyspace<'_>),
+        run: impl FnOnce(&mut Keyspace<'_>, &mut Scripts),
     ) -> Option<Version> {
         let slot = self.slot_at(place);
         let Seat { table, group: Some(group), .. } = &mut self.seats[place] else { return None };
@@ -39,7 +40,7 @@ impl Slots {
                 .with_policy(memory.policy)
                 .with_lender(&around.lender)
                 .with_lookups(Some(&mut counters.lookups));
-            run(&mut keyspace);
+            run(&mut keyspace, &mut self.scripts);
             counters.expired += u64::from(keyspace.expired());
             self.graves.extend(keyspace.take_cleared());
             keyspace.dirty()
@@ -48,6 +49,7 @@ impl Slots {
             group.advance_alone(version);
             self.conclude_alone(place, version);
         } else if dirty {
+            group.set_slot_bytes(table.bytes());
             self.publish_recorded(place, version);
             self.spread(around, place);
         }
@@ -121,7 +123,7 @@ impl Slots {
         context: &mut Context,
         place: usize,
         version: Version,
-        with: SlotTable,
+        with: Tables,
     ) {
         let (slot, seat) = (self.slot_at(place), &mut self.seats[place]);
         self.graves.push(seat.table.replace(&mut context.counters.tally, slot, with));

@@ -23,7 +23,7 @@ use crate::shard::peers::Peers;
 use crate::store::record::{self, Record};
 
 /// Commands that write nothing but that keys are gone.
-const DELETIONS: [&str; 9] = [
+const DELETIONS: [&str; 10] = [
     "del",
     "unlink",
     "getdel",
@@ -32,6 +32,7 @@ const DELETIONS: [&str; 9] = [
     "flushall",
     "flushdb",
     "slot.clear",
+    "slot.clearall",
     "n.delete",
 ];
 
@@ -70,8 +71,8 @@ impl Durability {
     #[inline]
     pub(super) fn follow(&mut self, slot: Slot, records: &[u8]) {
         let makes_room = || {
-            let deletes =
-                matches!(record::read(records), Ok(Some((Record::Delete(_) | Record::Clear, _))));
+            let first = record::take_next(&mut &*records);
+            let deletes = matches!(first, Ok(Some((_, Record::Delete(_) | Record::Clear))));
             deletes
                 && self.journal.trouble() == Some(DiskTrouble::Full)
                 && !self.journal.is_overfull()

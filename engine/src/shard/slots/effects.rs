@@ -15,7 +15,7 @@ use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::mesh::answers::Answer;
 use crate::store::apply::apply;
-use crate::store::{SlotTable, record};
+use crate::store::{Tables, record};
 
 /// Time between two snapshots of a slot that cannot be read.
 const UNREADABLE_REST: Duration = Duration::from_secs(5);
@@ -154,7 +154,7 @@ impl Slots {
                 self.busy.insert(slot);
             }
             Effect::Void => {
-                self.replace_table(&mut around.context, place, Version::ZERO, SlotTable::new());
+                self.replace_table(&mut around.context, place, Version::ZERO, Tables::new());
                 self.bury_aside(place);
             }
             Effect::Drop => self.drop_replica(&mut around.context, place),
@@ -168,7 +168,7 @@ impl Slots {
         if let Some(stand) = self.seats[place].stand() {
             self.shelve(context, place, stand);
         }
-        self.replace_table(context, place, Version::ZERO, SlotTable::new());
+        self.replace_table(context, place, Version::ZERO, Tables::new());
         if let Some(group) = self.seats[place].group.take() {
             self.dropped.insert(slot, (group.era(), group.term()));
         }

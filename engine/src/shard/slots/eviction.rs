@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
+use piccolo_schema::database::Database;
 use piccolo_schema::features::MAKES_ROOM;
 use piccolo_schema::time::Moment;
 
@@ -41,8 +42,9 @@ const REST: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
     hand: Hand,
-    /// The seat that the hand is at.
+    /// The seat that the hand is at, and the lowest database there that it has not passed.
     place: usize,
+    database: u8,
     /// Seats passed since the last victim, and what they had.
     in_vain: usize,
     seen: Seen,
@@ -161,16 +163,7 @@ impl Eviction {
             self.seen.entries |= gives_room;
             self.seen.candidates |= candidates;
             let passed = if candidates {
-                seats[place].table.change_uncounted(|table| {
-                    let table = (place, table);
-                    self.hand.pass(
-                        context.memory.policy,
-                        &context.hasher,
-                        table,
-                        (&mut looks, bytes),
-                        victims,
-                    )
-                })
+                self.pass_table(context, &mut seats[place], (&mut looks, bytes), victims)
             } else {
                 self.hand.skip();
                 skipped += 1;
@@ -179,6 +172,7 @@ impl Eviction {
             };
             if passed {
                 self.place = if place + 1 < seats.len() { place + 1 } else { 0 };
+                self.database = 0;
                 self.in_vain += 1;
             }
             if passed && self.in_vain.is_multiple_of(seats.len()) {
@@ -198,6 +192,24 @@ impl Eviction {
         }
     }
 
+    /// Has the hand go on in its seat. Returns whether it has passed all that may be evicted there.
+    fn pass_table(
+        &mut self,
+        context: &Context,
+        seat: &mut Seat,
+        limits: (&mut usize, usize),
+        victims: &mut Victims,
+    ) -> bool {
+        let next = |seat: &Seat, from| seat.table.next_from(from).filter(|next| next.is_cache());
+        let Some(database) = next(seat, self.database) else { return true };
+        let number = self.place * Database::COUNT + usize::from(database.number());
+        let passed = seat.table.change_uncounted(database, |table| {
+            self.hand.pass(context.memory.policy, &context.hasher, (number, table), limits, victims)
+        });
+        self.database = database.number() + u8::from(passed);
+        passed && next(seat, self.database).is_none()
+    }
+
     /// Begins anew to look for victims.
     fn look_afresh(&mut self) {
         (self.in_vain, self.seen) = (0, Seen::default());
@@ -215,6 +227,11 @@ impl Eviction {
         let left = self.brim.map_or(0, |brim| above(grown, brim));
         self.brim = Some(grown.wrapping_sub(bytes.max(left)));
     }
+}
+
+/// The place of the seat, and the database, of the table that victims have this number for.
+pub(super) fn table_of(number: usize) -> (usize, Database) {
+    (number / Database::COUNT, Database::new(number % Database::COUNT).unwrap_or_default())
 }
 
 /// Bytes that have come since the count was at `brim`.
@@ -252,7 +269,8 @@ fn gives_room(context: &Context, seat: &Seat) -> bool {
 
 /// Whether the policy may have anything in a slot evicted.
 fn has_candidates(policy: Policy, seat: &Seat) -> bool {
-    !policy.is_volatile() || seat.table.first_expiry().is_some()
+    let mut caches = seat.table.iter().filter(|(database, _)| database.is_cache());
+    caches.any(|(_, table)| !policy.is_volatile() || table.first_expiry().is_some())
 }
 
 /// Bytes above which this shard evicts.

@@ -32,9 +32,10 @@ use piccolo_schema::ids::{Era, Slot, Term};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
+use crate::command::script::Scripts;
 use crate::shard::context::Context;
 use crate::slot_set::SlotSet;
-use crate::store::SlotTable;
+use crate::store::Tables;
 use acknowledgement::Gates;
 use allowance::Allowance;
 use change_feed::ChangeFeed;
@@ -60,6 +61,7 @@ pub(crate) struct Slots {
     pub(crate) feed: ChangeFeed,
     pub(crate) eviction: Eviction,
     pub(crate) marks: Marks,
+    pub(crate) scripts: Box<Scripts>,
     gates: Gates,
     /// Slots in which work waits.
     busy: SlotSet,
@@ -70,7 +72,7 @@ pub(crate) struct Slots {
     /// Slots of which no snapshot is taken until then, since the last one could not be read.
     resting: BTreeMap<Slot, Moment>,
     /// Tables that were dropped: giving one back at once may take seconds.
-    graves: Vec<SlotTable>,
+    graves: Vec<Tables>,
     scratch: Scratch,
 }
 
@@ -82,6 +84,7 @@ impl Slots {
         context.published().slots_unrouted.set(share.len() as u64);
         let mut marks = Marks::default();
         marks.changed.extend(share.slots());
+        let seed = context.me.0 as u64 ^ u64::from(context.index) << 48;
         Self {
             share,
             seats: share.slots().map(|_| Seat::default()).collect(),
@@ -90,6 +93,7 @@ impl Slots {
             feed: ChangeFeed::default(),
             eviction: Eviction::default(),
             marks,
+            scripts: Box::new(Scripts::new(seed, context.published().scripts.clone())),
             gates: Gates::default(),
             busy: SlotSet::default(),
             allowance: Allowance::default(),

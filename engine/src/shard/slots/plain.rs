@@ -6,6 +6,7 @@
 //! woken for it. Whoever can have the other shard for a moment executes it there; else, and for
 //! whatever is not plain, the other shard is asked.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Now;
 
@@ -54,6 +55,7 @@ pub(crate) struct Call<'a> {
     pub(crate) command: &'static Command,
     pub(crate) args: Args<'a>,
     pub(crate) slot: Slot,
+    pub(crate) database: Database,
     pub(crate) lender: &'a Lender,
 }
 
@@ -71,14 +73,15 @@ impl Slots {
         reply: &mut Reply<'_>,
     ) -> bool {
         let (seat, writes) = (&mut self.seats[place], call.command.is_write());
+        seat.table.select(call.database);
         if !seat.is_plain(writes, now, &context.members) {
             return false;
         }
         let Seat { table, group: Some(group), .. } = seat else { return false };
         let (version, full) = (group.next_version(), context.is_full());
         let Context { hasher, memory, counters, .. } = context;
-        if full && memory.policy.evicts() && call.command.needs_memory() {
-            // Room is made by who has the whole shard.
+        if full && call.command.needs_memory() {
+            // Room is made, or refused, by who has the whole shard.
             return false;
         }
         let changes = match self.feed.is_heard() {
@@ -92,7 +95,7 @@ impl Slots {
                 .with_policy(memory.policy)
                 .with_lender(call.lender)
                 .with_lookups((!writes).then_some(&mut counters.lookups));
-            run_command(call.command, &call.args, full, &mut keyspace, reply);
+            run_command(call.command, &call.args, &mut keyspace, reply);
             let dirty = keyspace.dirty();
             if dirty {
                 counters.expired += u64::from(keyspace.expired());
@@ -111,9 +114,11 @@ impl Slots {
         &mut self,
         context: &Context,
         slot: Slot,
+        database: Database,
         writes: bool,
     ) -> Option<usize> {
         let place = (self.shard_of(slot) == context.index).then(|| self.place(slot))?;
+        self.seats[place].table.select(database);
         let is_plain = self.seats[place].is_plain(writes, context.now, &context.members);
         (is_plain && self.feed.is_plain(slot, writes)).then_some(place)
     }

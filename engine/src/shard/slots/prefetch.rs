@@ -11,7 +11,7 @@ use super::plain::{Sibling, Siblings};
 use crate::resp::Args;
 use crate::resp::parse::{Parsed, Parser};
 use crate::shard::context::Context;
-use crate::store::{prefetch, record};
+use crate::store::record;
 
 impl Slots {
     /// Asks the processor for what is under these hashes in the slots at these places, one step
@@ -22,7 +22,7 @@ impl Slots {
             self.seats[place].prefetch(hash);
         }
         for (place, hash) in keys {
-            self.seats[place].table.prefetch_entry(hash);
+            self.seats[place].table.open.prefetch_entry(hash);
         }
     }
 
@@ -45,7 +45,7 @@ impl Slots {
             }
             let Some(Sibling { slots, .. }) = siblings.take(index) else { continue };
             for (slot, _) in keys.clone() {
-                prefetch(&slots.seats[slots.place(slot)]);
+                slots.seats[slots.place(slot)].prefetch_itself();
             }
             slots.prefetch(keys.map(|(slot, hash)| (slots.place(slot), hash)));
         }
@@ -55,7 +55,7 @@ impl Slots {
     /// Begins to fetch what work for a slot needs, which follows behind that of others.
     pub(crate) fn expect_work(&mut self, context: &Context, slot: Slot, body: &[u8]) {
         let (place, mut spans) = (self.place(slot), std::mem::take(&mut self.scratch.spans));
-        prefetch(&self.seats[place]);
+        self.seats[place].prefetch_itself();
         let parsed = Parser::new(context.settings.limits).next(body, 0, &mut spans);
         if matches!(parsed, Ok(Parsed::Command { .. })) && spans.len() > 1 {
             self.scratch
@@ -71,7 +71,7 @@ impl Slots {
         let slot = slot_of(key);
         if self.shard_of(slot) == context.index {
             let place = self.place(slot);
-            prefetch(&self.seats[place]);
+            self.seats[place].prefetch_itself();
             self.scratch.expected.push((place, context.hasher.hash(key)));
         }
         self.scratch.expected.len()
@@ -94,7 +94,7 @@ impl Slots {
         let key = |message: &SlotMessage| {
             let Body::Append { changes, .. } = &message.body else { return None };
             let ChangeKind::Data(records) = &changes.first()?.kind else { return None };
-            let key = record::read(records).ok()??.0.key()?;
+            let key = record::first_key(records)?;
             Some((self.place(message.slot), context.hasher.hash(key)))
         };
         let keys: Vec<(usize, u64)> = messages.iter().filter_map(|(_, m)| key(m)).collect();

@@ -11,7 +11,7 @@ use crate::disk::stand::Stand;
 use crate::shard::context::members::Members;
 use crate::shard::mesh::work::{Asker, DEADLINE, Head, Source, Work};
 use crate::store::tally::CountedTable;
-use crate::store::{SlotTable, prefetch};
+use crate::store::{Tables, prefetch};
 
 /// Bytes of work that a slot holds while its lead moves at most; more is refused to the asker.
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -33,7 +33,7 @@ pub(crate) struct Seat {
 #[derive(Debug, Default)]
 pub(crate) struct Moving {
     /// A snapshot being built.
-    pub(crate) aside: SlotTable,
+    pub(crate) aside: Tables,
     /// Work that waits until it is known who serves, or for the next turn.
     held: VecDeque<Held>,
     held_bytes: usize,
@@ -96,10 +96,17 @@ impl Seat {
             || !writes && self.is_settled(now.wall) && self.may_serve(now.moment, members)
     }
 
+    /// Asks the processor for the seat itself, which lies in two lines of its cache.
+    #[inline]
+    pub(crate) fn prefetch_itself(&self) {
+        prefetch(&self.table);
+        prefetch(&self.moving);
+    }
+
     /// Asks the processor for what [`Self::is_plain`] looks at, and for the bucket of a hash.
     #[inline]
     pub(crate) fn prefetch(&self, hash: u64) {
-        self.table.prefetch_bucket(hash);
+        self.table.open.prefetch_bucket(hash);
         if let Some(group) = &self.group {
             prefetch(&**group);
         }
@@ -110,7 +117,7 @@ impl Seat {
     #[inline]
     pub(crate) fn is_settled(&self, wall: UnixMillis) -> bool {
         self.group.as_ref().is_some_and(|group| group.committed() == group.last())
-            && self.table.first_expiry().is_none_or(|at| at > wall)
+            && self.table.open.first_expiry().is_none_or(|at| at > wall)
             && self.gated.is_empty()
             && self.moving.as_ref().is_none_or(|moving| moving.is_idle())
     }

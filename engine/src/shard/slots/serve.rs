@@ -1,12 +1,16 @@
 //! Work for a slot is executed, kept until it is known who leads, or bounced.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::{Outcome, RequestKind};
 
 use super::Slots;
 use super::scratch::SCRATCH_BYTES_KEPT;
-use crate::command::run::run;
+use crate::command::run::Execution;
+use crate::command::script::Terms;
+use crate::keyspace::Keyspace;
+use crate::resp::Args;
 use crate::resp::reply;
 use crate::resp::reply::Reply;
 use crate::shard::around::Around;
@@ -15,6 +19,7 @@ use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Asker, Head, Work};
+use crate::store::Tables;
 
 impl Slots {
     /// Executes work, or holds it, or bounces it: whatever becomes of it goes to `asker`.
@@ -70,14 +75,14 @@ impl Slots {
 
     /// Executes work as the serving leader.
     fn execute(&mut self, around: &mut Around, place: usize, work: &Work<'_>, asker: Asker) {
-        let Head { kind, resp3, source, .. } = work.head;
+        let Head { database, kind, resp3, source, .. } = work.head;
         if source != around.source() {
             around.context.slowlog.served(work.body);
         }
         let mut reply = std::mem::take(&mut self.scratch.reply);
         let mut pieces = std::mem::take(&mut self.scratch.pieces);
         let writer = &mut Reply::new(&mut reply, resp3).with_pieces(&mut pieces);
-        let awaited = self.run(around, place, kind, work.body, writer);
+        let awaited = self.run(around, place, database, kind, work.body, writer);
         // Only a command that answers with one value has a piece: GET, GETDEL and their like.
         if let (Some(piece), None) = (pieces.first(), awaited) {
             around.answer(asker, Answer::Value(&piece.value));
@@ -107,11 +112,19 @@ impl Slots {
         &mut self,
         around: &mut Around,
         place: usize,
+        database: Database,
         body: &[u8],
         take: impl FnOnce(&[u8]) -> R,
     ) -> R {
         let mut reply = std::mem::take(&mut self.scratch.reply);
-        self.run(around, place, RequestKind::Sweep, body, &mut Reply::new(&mut reply, false));
+        self.run(
+            around,
+            place,
+            database,
+            RequestKind::Sweep,
+            body,
+            &mut Reply::new(&mut reply, false),
+        );
         let taken = take(&reply);
         self.scratch.keep_reply(reply);
         taken
@@ -123,6 +136,7 @@ impl Slots {
         &mut self,
         around: &mut Around,
         place: usize,
+        database: Database,
         kind: RequestKind,
         body: &[u8],
         reply: &mut Reply<'_>,
@@ -134,13 +148,40 @@ impl Slots {
             reply.error(trouble.text());
             return None;
         }
-        let refusal = self.refusal(around, place, body.len());
+        let (slot, refusal) =
+            (self.slot_at(place), self.refusal(around, place, database, body.len()));
         let mut spans = std::mem::take(&mut self.scratch.spans);
-        let awaited = self.change(around, place, |keyspace| {
-            run(kind, body, refusal, &mut spans, keyspace, reply);
+        let awaited = self.change(around, place, |keyspace, scripts| {
+            keyspace.select(database);
+            Execution { slot, body, refusal, spans: &mut spans, scripts }
+                .run(kind, keyspace, reply);
         });
+        self.allowance.spend_time(self.scripts.timer.restart());
         self.scratch.keep_spans(spans);
         awaited
+    }
+
+    /// Runs a script that declares no keys, up to its first one, whose slot is returned: it has
+    /// done nothing yet, and begins anew there. If it uses none, it has replied.
+    pub(crate) fn run_to_first_key(
+        &mut self,
+        context: &Context,
+        text: &[u8],
+        args: &Args<'_>,
+        only_reads: bool,
+        reply: &mut Reply<'_>,
+    ) -> Option<Slot> {
+        let (mut nothing, terms) = (Tables::new(), Terms { slot: None, only_reads, refusal: None });
+        let mut keyspace =
+            Keyspace::new(&mut nothing, context.hasher, context.now.wall, Version::ZERO, None);
+        let slot = self.scripts.run(text, args, terms, &mut keyspace, reply);
+        self.allowance.spend_time(self.scripts.timer.restart());
+        slot
+    }
+
+    /// Whether this turn has been long enough.
+    pub(crate) fn has_done_enough(&self) -> bool {
+        self.allowance.is_used_up()
     }
 
     /// Carries on what waited in slots whose state has changed, or for another turn.

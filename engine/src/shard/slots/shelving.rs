@@ -12,7 +12,7 @@ use crate::disk::stand::Stand;
 use crate::plural::counted;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
-use crate::store::SlotTable;
+use crate::store::Tables;
 
 impl Slots {
     /// Puts what was read of the log on the shelf: the node has entered its cluster.
@@ -60,7 +60,7 @@ impl Slots {
                 self.seats[place].table.replace(&mut context.counters.tally, slot, copy.table);
                 disk.journal.resume(slot, stand);
             }
-            (Some(_), None) => self.replace_table(context, place, stand.last, SlotTable::new()),
+            (Some(_), None) => self.replace_table(context, place, stand.last, Tables::new()),
             (None, _) => {}
         }
         self.marks.changed.insert(slot);
@@ -85,7 +85,7 @@ impl Slots {
     pub(super) fn shelve(&mut self, context: &mut Context, place: usize, stand: Stand) {
         let (slot, Some(disk)) = (self.slot_at(place), &mut self.feed.disk) else { return };
         let table =
-            self.seats[place].table.replace(&mut context.counters.tally, slot, SlotTable::new());
+            self.seats[place].table.replace(&mut context.counters.tally, slot, Tables::new());
         disk.shelf.put(slot, Shelved { stand, table });
     }
 

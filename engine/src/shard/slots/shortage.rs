@@ -3,13 +3,16 @@
 //! The leader of a slot decides. Whoever takes a command in looks ahead as far as it knows, so that
 //! of what goes to several slots either all is refused or nothing.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
 use super::Slots;
+use super::eviction::table_of;
 use super::routes::Destination;
 use crate::command::Command;
 use crate::command::run::{NEVER_FITS, OUT_OF_MEMORY};
+use crate::measures::counters::Shared;
 use crate::resp::Args;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
@@ -20,6 +23,12 @@ pub(super) const STEP_LOOKS_MAX: usize = 2048;
 
 /// Entries that are looked at before one command that finds the shard full.
 pub(super) const COMMAND_LOOKS_MAX: usize = 256;
+
+/// Percent of its limit beyond which a node that evicts is taken to have nothing left to evict.
+const OVERFULL_PERCENT: u32 = 110;
+
+const NEVER_EVICTED: &str = "OOM command not allowed when used memory > 'maxmemory'. The \
+     databases 16 to 31 are never evicted: raise that, or delete keys";
 
 impl Slots {
     /// Evicts what there is to evict, for about a millisecond.
@@ -41,13 +50,28 @@ impl Slots {
         &mut self,
         around: &mut Around,
         place: usize,
+        database: Database,
         bytes: usize,
     ) -> Option<&'static str> {
+        if !database.is_cache() {
+            let is_refused =
+                self.is_beyond_relief(&around.context, place) || self.refuses(around, place, bytes);
+            return is_refused.then_some(NEVER_EVICTED);
+        }
         if around.context.memory.policy.evicts() && bytes > around.context.memory.least_shard_bytes
         {
             return Some(NEVER_FITS);
         }
         self.refuses(around, place, bytes).then_some(OUT_OF_MEMORY)
+    }
+
+    /// Whether what is never evicted fills a node that has the slot at `place`. Else it would grow
+    /// without end for as long as somebody writes keys that can be evicted.
+    fn is_beyond_relief(&self, context: &Context, place: usize) -> bool {
+        let mut voters = self.seats[place].group.iter().flat_map(|group| &group.config().voters);
+        voters.any(|id| context.members.full.get(id) > Some(&OVERFULL_PERCENT))
+            || context.is_full()
+                && Shared::lasting_bytes(&context.shared) > context.memory.node_bytes_max
     }
 
     fn refuses(&mut self, around: &mut Around, place: usize, bytes: usize) -> bool {
@@ -86,11 +110,15 @@ impl Slots {
     fn evict(&mut self, around: &mut Around, bytes: usize, looks: usize) -> usize {
         let mut victims = std::mem::take(&mut self.eviction.victims);
         self.eviction.find_victims(&around.context, &mut self.seats, bytes, looks, &mut victims);
-        for (place, found) in victims.by_table() {
+        for (number, found) in victims.by_table() {
+            let (place, database) = table_of(number);
             if self.seats[place].group.as_ref().is_some_and(|group| group.serves()) {
                 let mut evicted = 0;
                 let policy = around.context.memory.policy;
-                self.change(around, place, |keyspace| evicted = keyspace.evict(policy, found));
+                self.change(around, place, |keyspace, _| {
+                    keyspace.select(database);
+                    evicted = keyspace.evict(policy, found);
+                });
                 around.context.counters.evicted += evicted as u64;
             }
         }
@@ -201,7 +229,7 @@ fn is_short_anywhere(context: &Context) -> bool {
 
 fn is_short_in(context: &Context, shard: u16) -> bool {
     let told = context.shared[usize::from(shard)].bytes.get() as usize;
-    if shard == context.index { context.is_full() } else { told > context.memory.shard_bytes_max }
+    if shard == context.index { context.is_full() } else { told > context.bytes_max_of(shard) }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
@@ -13,6 +14,7 @@ pub(crate) struct Ask<'a> {
     /// The task's own number for it; comes back with the answer.
     pub(crate) part: u32,
     pub(crate) slot: Slot,
+    pub(crate) database: Database,
     pub(crate) kind: RequestKind,
     pub(crate) write: bool,
     pub(crate) body: Cow<'a, [u8]>,

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
@@ -85,6 +86,8 @@ pub(crate) struct Exec {
     is_unheard: bool,
     error: Option<Vec<u8>>,
     resp3: bool,
+    /// What its client has selected once it is executed.
+    pub(crate) selects: Option<Database>,
 }
 
 impl Exec {
@@ -138,7 +141,13 @@ impl Exec {
             is_unheard: false,
             error: None,
             resp3,
+            selects: None,
         }
+    }
+
+    /// The database of its client from now on, if that is another.
+    pub(crate) fn selected(&self) -> Option<Database> {
+        self.selects.filter(|_| !self.aborted && self.error.is_none())
     }
 
     pub(super) fn writes(&self) -> bool {
@@ -210,28 +219,29 @@ impl Exec {
     }
 
     fn units(&self, units: &BTreeMap<Slot, Vec<usize>>) -> Vec<Ask<'static>> {
-        let ask = |(part, (slot, places)): (usize, (&Slot, &Vec<usize>))| {
-            let mut body = Vec::new();
-            if self.single == Some(*slot) {
-                for watched in &self.watched {
-                    let version = watched.version.packed().to_string();
-                    body.extend(command(&[b"EXPECT", &watched.key, version.as_bytes()]));
-                }
+        (0..).zip(units).map(|(part, (slot, places))| self.unit(part, *slot, places)).collect()
+    }
+
+    fn unit(&self, part: u32, slot: Slot, places: &[usize]) -> Ask<'static> {
+        let watched = if self.single == Some(slot) { &self.watched[..] } else { &[] };
+        let queued = || places.iter().map(|place| &self.queue[*place]);
+        // The highest decides whether there is room, and whether every member can read the unit.
+        let all =
+            queued().map(|queued| queued.database).chain(watched.iter().map(|key| key.database));
+        let database = all.max().unwrap_or_default();
+        let (mut body, mut current) = (Vec::new(), database);
+        let mut add = |database: Database, bytes: &[u8]| {
+            if std::mem::replace(&mut current, database) != database {
+                body.extend(command(&[b"IN", database.to_string().as_bytes()]));
             }
-            let mut write = false;
-            for place in places {
-                body.extend_from_slice(&self.queue[*place].body);
-                write |= self.queue[*place].command.is_write();
-            }
-            Ask {
-                part: part as u32,
-                slot: *slot,
-                kind: RequestKind::Unit,
-                write,
-                body: body.into(),
-            }
+            body.extend_from_slice(bytes);
         };
-        units.iter().enumerate().map(ask).collect()
+        for Watched { key, database, version } in watched {
+            add(*database, &command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
+        }
+        queued().for_each(|queued| add(queued.database, &queued.body));
+        let write = queued().any(|queued| queued.command.is_write());
+        Ask { part, slot, database, kind: RequestKind::Unit, write, body: body.into() }
     }
 
     pub(super) fn take(&mut self, part: u32, answer: &[u8]) {
@@ -292,7 +302,7 @@ fn is_refused(answer: &[u8]) -> bool {
 fn single_slot(steps: &VecDeque<Step>, watched: &[Watched]) -> Option<Slot> {
     let (Some(Step::Units(units)), 1) = (steps.front(), steps.len()) else { return None };
     let (&slot, 1) = (units.keys().next()?, units.len()) else { return None };
-    watched.iter().all(|watched| watched.slot == slot).then_some(slot)
+    watched.iter().all(|watched| watched.slot() == slot).then_some(slot)
 }
 
 /// The arguments of a queued command, which was whole when it was queued.
@@ -311,6 +321,8 @@ pub(crate) fn with_args<R>(queued: &Queued, use_args: impl FnOnce(&Args<'_>) -> 
 pub(crate) fn split_queued(queued: &Queued, bytes_max: usize) -> Option<Spanning> {
     let Place::Split(_, merge) = queued.command.place else { return None };
     let lender = Lender::default();
-    let split = |args: &Args<'_>| Split::new(queued.command, merge, args, &lender, bytes_max);
+    let split = |args: &Args<'_>| {
+        Split::new(queued.command, merge, queued.database, args, &lender, bytes_max)
+    };
     Some(Spanning::Split(with_args(queued, split)))
 }

@@ -10,6 +10,7 @@ mod one;
 mod shards;
 mod split;
 mod sweep;
+mod texts;
 mod transaction;
 mod watch;
 
@@ -22,6 +23,7 @@ pub(crate) use one::{One, Question};
 pub(crate) use shards::{Form, Shards};
 pub(crate) use split::Split;
 pub(crate) use sweep::{Scan, Sweep, SweepKind};
+pub(crate) use texts::{Texts, Wanted};
 pub(crate) use transaction::{
     Queued, TRANSACTION_BYTES_MAX, Transaction, WATCHED_BYTES, WatchList, Watched,
 };
@@ -38,6 +40,7 @@ pub(crate) enum Task {
     Watch(Watch),
     Shards(Shards),
     One(One),
+    Texts(Texts),
 }
 
 impl Task {
@@ -50,6 +53,7 @@ impl Task {
             Self::Watch(watch) => watch.poll(),
             Self::Shards(_) => Vec::new(),
             Self::One(one) => one.poll(),
+            Self::Texts(texts) => texts.poll(),
         }
     }
 
@@ -58,7 +62,7 @@ impl Task {
         match self {
             Self::Split(split) => split.begin_turn(),
             Self::Exec(exec) => exec.begin_turn(),
-            Self::Sweep(_) | Self::Watch(_) | Self::Shards(_) | Self::One(_) => {}
+            Self::Sweep(_) | Self::Watch(_) | Self::Shards(_) | Self::One(_) | Self::Texts(_) => {}
         }
     }
 
@@ -68,7 +72,9 @@ impl Task {
         match self {
             Self::Split(split) => split.rests(),
             Self::Exec(exec) => exec.rests(),
-            Self::Sweep(_) | Self::Watch(_) | Self::Shards(_) | Self::One(_) => false,
+            Self::Sweep(_) | Self::Watch(_) | Self::Shards(_) | Self::One(_) | Self::Texts(_) => {
+                false
+            }
         }
     }
 
@@ -78,7 +84,7 @@ impl Task {
             Self::Split(split) => split.writes(),
             Self::Sweep(sweep) => sweep.writes(),
             Self::Exec(exec) => exec.writes(),
-            Self::Watch(_) | Self::Shards(_) | Self::One(_) => false,
+            Self::Watch(_) | Self::Shards(_) | Self::One(_) | Self::Texts(_) => false,
         }
     }
 
@@ -103,6 +109,7 @@ impl Task {
             Self::Watch(watch) => watch.take(part, answer),
             Self::Shards(shards) => shards.take(answer),
             Self::One(one) => one.take(answer),
+            Self::Texts(texts) => texts.take(part, answer),
         }
     }
 
@@ -115,6 +122,7 @@ impl Task {
             Self::Watch(watch) => watch.done(),
             Self::Shards(shards) => shards.done(),
             Self::One(one) => one.done(),
+            Self::Texts(texts) => texts.done(),
         }
     }
 
@@ -130,6 +138,7 @@ impl Task {
             Self::Watch(watch) => watch.write(reply),
             Self::Shards(shards) => shards.write(reply),
             Self::One(one) => one.write(reply),
+            Self::Texts(texts) => texts.write(reply),
         }
         bytes
     }

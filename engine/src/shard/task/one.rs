@@ -1,5 +1,6 @@
 //! A question to one slot as a whole.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
@@ -20,6 +21,9 @@ pub(crate) enum Question {
 pub(crate) struct One {
     question: Question,
     slot: Slot,
+    database: Database,
+    /// What the keys match that are asked for.
+    pattern: Vec<u8>,
     ask: Option<Ask<'static>>,
     done: bool,
     /// The answer, if it is not keys; an error if it is one.
@@ -30,10 +34,26 @@ pub(crate) struct One {
 
 impl One {
     /// `here`: this node leads the slot; others hold no keys that it could tell.
-    pub(crate) fn new(slot: Slot, question: Question, here: bool) -> Self {
-        let (answer, keys) = (Vec::new(), Vec::new());
+    pub(crate) fn new(
+        slot: Slot,
+        database: Database,
+        question: Question,
+        pattern: &[u8],
+        here: bool,
+    ) -> Self {
+        let (pattern, answer, keys) = (pattern.to_vec(), Vec::new(), Vec::new());
         let done = !here || question == Question::Keys(0);
-        let mut one = Self { question, slot, ask: None, done, answer, keys, keys_count: 0 };
+        let mut one = Self {
+            question,
+            slot,
+            database,
+            pattern,
+            ask: None,
+            done,
+            answer,
+            keys,
+            keys_count: 0,
+        };
         if !done {
             one.ask_from(b"0");
         }
@@ -46,11 +66,24 @@ impl One {
             Question::Count => command(&[b"SLOT.COUNT"]),
             Question::Keys(count) => {
                 let missing = count - self.keys_count;
-                command(&[b"SLOT.SCAN", hash, missing.to_string().as_bytes()])
+                command(&[
+                    b"SLOT.SCAN",
+                    hash,
+                    missing.to_string().as_bytes(),
+                    b"MATCH",
+                    &self.pattern,
+                ])
             }
         };
         let (slot, kind) = (self.slot, RequestKind::Sweep);
-        self.ask = Some(Ask { part: 0, slot, kind, write: false, body: body.into() });
+        self.ask = Some(Ask {
+            part: 0,
+            slot,
+            database: self.database,
+            kind,
+            write: false,
+            body: body.into(),
+        });
     }
 
     pub(super) fn poll(&mut self) -> Vec<Ask<'static>> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::RequestKind;
@@ -25,6 +26,7 @@ const HEAD_BYTES_MAX: usize = 24;
 pub(crate) struct Split {
     command: &'static Command,
     merge: Merge,
+    database: Database,
     /// Until every key has its part.
     args: Option<OwnedArgs>,
     keys: usize,
@@ -72,6 +74,7 @@ impl Split {
     pub(crate) fn new(
         command: &'static Command,
         merge: Merge,
+        database: Database,
         args: &Args<'_>,
         lender: &Lender,
         bytes_max: usize,
@@ -79,6 +82,7 @@ impl Split {
         Self {
             command,
             merge,
+            database,
             args: Some(args.kept(lender)),
             keys: command.keys(args.len()).count(),
             places: Vec::new(),
@@ -171,7 +175,14 @@ impl Split {
         let (part, slot, write) = (self.asked as u32, *slot, self.command.is_write());
         (self.left, self.out) = (self.left.saturating_sub(*keys), self.out + *keys);
         (self.asked, self.missing) = (self.asked + 1, self.missing + 1);
-        Ask { part, slot, kind: RequestKind::Command, write, body: body.into() }
+        Ask {
+            part,
+            slot,
+            database: self.database,
+            kind: RequestKind::Command,
+            write,
+            body: body.into(),
+        }
     }
 
     pub(super) fn take(&mut self, part: u32, answer: &[u8]) {
@@ -274,8 +285,14 @@ mod tests {
         let (body, mut spans) = (task::command(&words.collect::<Vec<_>>()), Vec::<Span>::new());
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let args = Args::new(&body, &spans);
-        let mut split =
-            Split::new(command::resolve(&args).unwrap(), Merge::Sum, &args, &Lender::default(), 0);
+        let mut split = Split::new(
+            command::resolve(&args).unwrap(),
+            Merge::Sum,
+            Database::FIRST,
+            &args,
+            &Lender::default(),
+            0,
+        );
         let (mut asks, mut turns) = (Vec::new(), 0);
         while !split.done() {
             split.begin_turn();
@@ -306,8 +323,8 @@ mod tests {
             Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
             let args = Args::new(&body, &spans);
             let command = command::resolve(&args).unwrap();
-            let mut split =
-                Split::new(command, Merge::Values, &args, &Lender::default(), usize::MAX);
+            let (first, lender) = (Database::FIRST, Lender::default());
+            let mut split = Split::new(command, Merge::Values, first, &args, &lender, usize::MAX);
             let (mut asks, mut random, mut is_due) = (split.poll(), seed, false);
             while !split.done() {
                 is_due |= split.rests();

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_AIM;
 use piccolo_schema::link::RequestKind;
@@ -29,6 +30,7 @@ const PAGE_BYTES_MAX: usize = FRAME_BYTES_AIM;
 #[derive(Debug)]
 pub(crate) enum SweepKind {
     DbSize,
+    FlushDb,
     FlushAll,
     Keys { pattern: Vec<u8> },
     RandomKey { seed: u64 },
@@ -54,6 +56,7 @@ pub(crate) struct Scan {
 #[derive(Debug)]
 pub(crate) struct Sweep {
     kind: SweepKind,
+    database: Database,
     /// Which slots are asked; `None`: all.
     only: Option<SlotSet>,
     /// The next slot to ask; `Slot::COUNT` when all have been.
@@ -72,11 +75,13 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    pub(crate) fn new(kind: SweepKind, only: Option<SlotSet>) -> Self {
+    pub(crate) fn new(kind: SweepKind, database: Database, only: Option<SlotSet>) -> Self {
+        let database = if matches!(kind, SweepKind::FlushAll) { Database::FIRST } else { database };
         let next = if let SweepKind::Scan(scan) = &kind { scan.from.slot } else { 0 };
         Self {
             kind,
-            only,
+            database,
+            only: database.slot().map(|slot| std::iter::once(slot).collect()).or(only),
             next,
             asked: 0,
             missing: 0,
@@ -91,7 +96,7 @@ impl Sweep {
     }
 
     pub(super) fn writes(&self) -> bool {
-        matches!(self.kind, SweepKind::FlushAll)
+        matches!(self.kind, SweepKind::FlushAll | SweepKind::FlushDb)
     }
 
     pub(super) fn done(&self) -> bool {
@@ -144,10 +149,11 @@ impl Sweep {
         let number = slot.number();
         let body = self.body(number);
         self.asked += 1;
-        let write = matches!(self.kind, SweepKind::FlushAll);
+        let (database, write) = (self.database, self.writes());
         Some(Ask {
             part: u32::from(number),
             slot,
+            database,
             kind: RequestKind::Sweep,
             write,
             body: body.into(),
@@ -157,7 +163,8 @@ impl Sweep {
     fn body(&self, number: u16) -> Vec<u8> {
         match &self.kind {
             SweepKind::DbSize => command(&[b"SLOT.COUNT"]),
-            SweepKind::FlushAll => command(&[b"SLOT.CLEAR"]),
+            SweepKind::FlushDb => command(&[b"SLOT.CLEAR"]),
+            SweepKind::FlushAll => command(&[b"SLOT.CLEARALL"]),
             SweepKind::Keys { pattern } => command(&[b"SLOT.KEYS", pattern]),
             SweepKind::RandomKey { seed } => {
                 command(&[b"SLOT.RANDOM", seed.to_string().as_bytes()])
@@ -180,7 +187,7 @@ impl Sweep {
         }
         match self.kind {
             SweepKind::DbSize => self.total += value::integer(answer).unwrap_or(0),
-            SweepKind::FlushAll => {}
+            SweepKind::FlushDb | SweepKind::FlushAll => {}
             SweepKind::Keys { .. } => {
                 for item in value::array_items(answer).into_iter().flatten() {
                     self.keys.extend_from_slice(item);
@@ -231,7 +238,7 @@ impl Sweep {
         }
         match self.kind {
             SweepKind::DbSize => reply.integer(self.total),
-            SweepKind::FlushAll => reply.ok(),
+            SweepKind::FlushDb | SweepKind::FlushAll => reply.ok(),
             SweepKind::RandomKey { .. } if self.keys.is_empty() => reply.null(),
             SweepKind::RandomKey { .. } => reply.raw(&self.keys),
             SweepKind::Keys { .. } => {

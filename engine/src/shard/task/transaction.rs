@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 
 use crate::command::Command;
@@ -24,6 +25,9 @@ pub(crate) struct Queued {
     pub(crate) slot: Option<Slot>,
     /// In RESP.
     pub(crate) body: Vec<u8>,
+    pub(crate) database: Database,
+    /// Its reply, if that was known when it was queued.
+    pub(crate) reply: Vec<u8>,
 }
 
 /// What MULTI has queued.
@@ -33,6 +37,8 @@ pub(crate) struct Transaction {
     pub(crate) bytes: usize,
     /// A command could not be queued: EXEC refuses.
     pub(crate) failed: bool,
+    /// By the last SELECT among them.
+    pub(crate) selected: Option<Database>,
 }
 
 impl Transaction {
@@ -51,24 +57,30 @@ impl Transaction {
 #[derive(Clone, Debug)]
 pub(crate) struct Watched {
     pub(crate) key: Vec<u8>,
-    pub(crate) slot: Slot,
+    pub(crate) database: Database,
     pub(crate) version: Version,
+}
+
+impl Watched {
+    pub(super) fn slot(&self) -> Slot {
+        self.database.home(&self.key)
+    }
 }
 
 /// Every key under WATCH, once.
 #[derive(Debug, Default)]
 pub(crate) struct WatchList {
-    keys: BTreeMap<Vec<u8>, (Slot, Version)>,
+    keys: BTreeMap<(Database, Vec<u8>), Version>,
     key_bytes: usize,
 }
 
 impl WatchList {
     /// Adds keys, but for those watched already: what they were first counts.
     pub(crate) fn add(&mut self, keys: Vec<Watched>) {
-        for Watched { key, slot, version } in keys {
+        for Watched { key, database, version } in keys {
             let bytes = key.len();
-            if let Entry::Vacant(place) = self.keys.entry(key) {
-                place.insert((slot, version));
+            if let Entry::Vacant(place) = self.keys.entry((database, key)) {
+                place.insert(version);
                 self.key_bytes += bytes;
             }
         }
@@ -86,7 +98,7 @@ impl WatchList {
 
     /// All of them, in order.
     pub(crate) fn into_keys(self) -> Vec<Watched> {
-        let watched = |(key, (slot, version))| Watched { key, slot, version };
+        let watched = |((database, key), version)| Watched { key, database, version };
         self.keys.into_iter().map(watched).collect()
     }
 }
@@ -100,7 +112,7 @@ mod tests {
         let mut list = WatchList::default();
         let at = |key: &[u8], seq| Watched {
             key: key.to_vec(),
-            slot: Slot::default(),
+            database: Database::FIRST,
             version: Version::unpacked(seq),
         };
         list.add(vec![at(b"b", 1), at(b"a", 2), at(b"b", 1)]);

@@ -11,7 +11,8 @@ use crate::resp::{Reply, value};
 pub(super) fn ask_versions(keys: &[Watched]) -> Vec<Ask<'static>> {
     let ask = |(part, watched): (usize, &Watched)| Ask {
         part: part as u32,
-        slot: watched.slot,
+        slot: watched.slot(),
+        database: watched.database,
         kind: RequestKind::Sweep,
         write: false,
         body: command(&[b"VERSION", &watched.key]).into(),

@@ -1,5 +1,6 @@
 //! The frames of a native client: preface, hello, then requests; and how its connection ends.
 
+use piccolo_schema::features::DATABASES;
 use piccolo_schema::kv::{
     Extent, Hello, Item, Malformed, PREFACE, PROTOCOL, Reason, Refusal, Welcome,
 };
@@ -112,11 +113,14 @@ impl Clients {
             let (head, value) = inbox.unread()[..frame + behind].split_at(frame);
             look_ahead(slots, &around.context, head, first);
             let mut fault = None;
-            let rest = kv::read_from(head, first, |item| {
+            let rest = kv::read_in(head, first, |database, item| {
                 if room == 0 {
                     return false;
                 }
                 room -= 1;
+                if let Some(session) = self.connections.session(key) {
+                    session.database = database;
+                }
                 match self.take_native(slots, around, key, &item, value) {
                     Ok(taken) => taken,
                     Err(error) => {
@@ -232,7 +236,7 @@ impl Clients {
         let name = name.unwrap_or_else(|| context.me.to_string());
         let welcome = Welcome {
             protocol: newest.min(PROTOCOL.1),
-            features: 0,
+            features: DATABASES,
             cluster: context.cluster,
             node: &name,
             value_bytes_max: context.settings.limits.bulk_bytes_max as u32,

@@ -2,7 +2,6 @@
 
 use std::sync::LazyLock;
 
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Entry, GetKind, Request, Value};
 
@@ -38,14 +37,17 @@ impl Clients {
         kind: GetKind,
     ) -> bool {
         let session = self.connections.session(key).filter(|session| session.replies.is_empty());
-        let place = slots.plain_place(context, slot_of(request.key), false);
+        let database = session.as_ref().map(|session| session.database);
+        let place =
+            database.and_then(|of| slots.plain_place(context, of.home(request.key), of, false));
         let (Some(session), Some(place)) = (session, place) else { return false };
         let seat = &mut slots.seats[place];
         let hash = context.hasher.hash(request.key);
         if context.memory.policy.counts_uses() {
-            seat.table.change_uncounted(|table| table.count_use(hash, request.key));
+            seat.table
+                .change_uncounted(session.database, |table| table.count_use(hash, request.key));
         }
-        let entry = seat.table.get(hash, request.key);
+        let entry = seat.table.open.get(hash, request.key);
         let answer = match entry {
             None => Answer::Absent,
             Some(entry) if entry.expires.is_some_and(|at| at <= context.now.wall) => return false,

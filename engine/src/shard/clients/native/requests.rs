@@ -1,6 +1,5 @@
 //! What becomes of a request of a native client.
 
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv::{Answer, Op, Reason, Refusal, Request, Value};
 use piccolo_schema::link::RequestKind;
 
@@ -92,14 +91,15 @@ impl Clients {
         let Some((name, write)) = write_command(request.key, &request.op, value, &mut body) else {
             return true;
         };
-        let (slot, kind) = (slot_of(request.key), RequestKind::Sweep);
         let Some(session) = self.connections.session(key) else { return false };
+        let database = session.database;
+        let (slot, kind) = (database.home(request.key), RequestKind::Sweep);
         (session.last_command, session.calling) = (name, Some(number_of(name)));
         if session.replies.is_empty()
-            && let Some(place) = slots.plain_place(&around.context, slot, write)
+            && let Some(place) = slots.plain_place(&around.context, slot, database, write)
         {
             let number = session.calling.take().unwrap_or(OTHER);
-            let result = slots.run_internal(around, place, &body, |reply| {
+            let result = slots.run_internal(around, place, database, &body, |reply| {
                 self.say_at_once(key, request.id, answer(form, reply));
                 CallResult::of(reply)
             });
@@ -108,7 +108,7 @@ impl Clients {
         }
         // The reply may come at once, and is to find its number.
         self.owe(key, request.id, Owed::Answer(form));
-        let ask = Ask { part: 0, slot, kind, write, body: body.into() };
+        let ask = Ask { part: 0, slot, database, kind, write, body: body.into() };
         let asked = self.ask_in_order(slots, around, key, ask);
         if !asked && let Some(native) = self.native(key) {
             native.asked.pop_back();

@@ -28,12 +28,12 @@ impl Clients {
             if scan.pattern.is_empty() { glob_of(scan.prefix) } else { scan.pattern.to_vec() };
         let filter = if pattern.is_empty() { vec![] } else { vec![b"MATCH".to_vec(), pattern] };
         let kind = scan_page(context, scan.cursor, count.min(PAGE_KEYS.1), filter);
-        let begun = self.begin_task(context, key, || Task::Sweep(task::Sweep::new(kind, None)));
+        let Some(session) = self.connections.session(key) else { return false };
+        session.last_command = "scan";
+        let sweep = task::Sweep::new(kind, session.database, None);
+        let begun = self.begin_task(context, key, || Task::Sweep(sweep));
         if begun {
             self.owe(key, id, Owed::Answer(AnswerKind::Page));
-        }
-        if let Some(session) = self.connections.session(key) {
-            session.last_command = "scan";
         }
         begun
     }

@@ -14,7 +14,7 @@ use crate::shard::testing::{Second, alone, connect, exchange, pair};
 use crate::shard::turn::TEND;
 use crate::store::apply::apply;
 use crate::store::record::Record;
-use crate::store::{Entry, KeyHasher, SlotTable};
+use crate::store::{Entry, KeyHasher, Tables};
 
 /// Entries of every slot and where they stand, made of nothing but what the feed tells.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ struct Mirror {
 
 #[derive(Debug, Default)]
 struct Reflection {
-    table: SlotTable,
+    table: Tables,
     versions: Vec<Version>,
 }
 
@@ -36,7 +36,7 @@ impl ChangeListener for Mirror {
         let records = match change.delta {
             Delta::Records(records) => records.to_vec(),
             Delta::Whole(_, whole) => {
-                *table = SlotTable::new();
+                *table = Tables::new();
                 self.records_of(whole).concat()
             }
         };
@@ -52,9 +52,9 @@ impl Mirror {
         mirror
     }
 
-    fn records_of(&self, table: &SlotTable) -> Vec<Vec<u8>> {
+    fn records_of(&self, table: &Tables) -> Vec<Vec<u8>> {
         let mut records = Vec::new();
-        table.walk(&self.hasher, 0, |_, entry| {
+        table.open.walk(&self.hasher, 0, |_, entry| {
             records.push(put(entry));
             true
         });

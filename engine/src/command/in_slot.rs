@@ -1,0 +1,60 @@
+//! Any command that one slot can answer by itself: those with keys, and in a database that lies
+//! whole in the slot those about all keys.
+
+use super::slot;
+use super::spec::{Command, Place, Sweep};
+use super::sweep_options::{ScanOptions, flush_mode};
+use crate::keyspace::Keyspace;
+use crate::resp::{Args, Reply};
+
+/// Bytes that one script may write, and of one transaction in a whole database: a change of twice
+/// as many has the slot sent again.
+pub(crate) const WRITTEN_BYTES_MAX: usize = 32 << 20;
+
+const SPREAD: &str = "ERR A script sees one slot, and the keys of this database are spread over \
+     all: use one of the databases 16 to 31, each of which is one slot";
+
+/// Runs it. `draws` counts how often chance was needed.
+#[inline]
+pub(super) fn run(
+    command: &Command,
+    args: &Args<'_>,
+    draws: &mut u64,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    keyspace.set_reading(!command.is_write());
+    match command.place {
+        Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler) => {
+            handler(args, keyspace, reply);
+        }
+        Place::Sweep(sweep) => {
+            if let Err(text) = sweep_whole(sweep, args, draws, keyspace, reply) {
+                reply.error(text);
+            }
+        }
+        _ => reply.error("ERR malformed request"),
+    }
+}
+
+fn sweep_whole(
+    sweep: Sweep,
+    args: &Args<'_>,
+    draws: &mut u64,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), &'static str> {
+    match sweep {
+        Sweep::FlushAll => return Err("ERR A script sees one slot, and FLUSHALL is about all"),
+        _ if keyspace.database().slot().is_none() => return Err(SPREAD),
+        Sweep::DbSize => slot::count(args, keyspace, reply),
+        Sweep::Keys => slot::keys(args, keyspace, reply),
+        Sweep::Scan => slot::scan_whole(&ScanOptions::parse(args)?, keyspace, reply),
+        Sweep::FlushDb => flush_mode(args, 1).map(|()| slot::clear(args, keyspace, reply))?,
+        Sweep::RandomKey => {
+            *draws = draws.wrapping_add(1);
+            slot::key_behind(keyspace.key(&draws.to_le_bytes()).hash, keyspace, reply);
+        }
+    }
+    Ok(())
+}

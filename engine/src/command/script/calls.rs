@@ -1,0 +1,189 @@
+//! The commands that a script calls: which it may, and their execution on its slot.
+
+use std::borrow::Cow;
+
+use piccolo_schema::ids::Slot;
+use piccolo_script::{Header, Host};
+
+use super::timer::Timer;
+use crate::command::bad_argument::BadArgument;
+use crate::command::in_slot::{self, WRITTEN_BYTES_MAX};
+use crate::command::spec::{Command, Place, Refuse, SessionCommand};
+use crate::command::{databases, missing, registry};
+use crate::keyspace::Keyspace;
+use crate::measures::scripts::ScriptGauges;
+use crate::resp::{Args, Reply, Span};
+
+/// Bytes of each buffer that stay allocated between scripts.
+pub(super) const KEPT_BYTES: usize = 64 << 10;
+
+const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+const OTHER_SLOT: &str = "ERR Script attempted to access keys that do not hash to the same slot: \
+     give them one {hashtag}, or use one of the databases 16 to 31, each of which is one slot";
+
+/// What a script may do.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    /// Where it runs; `None` while its first key is looked for.
+    pub(crate) slot: Option<Slot>,
+    pub(crate) only_reads: bool,
+    /// What a command gets that needs memory, if there is none.
+    pub(crate) refusal: Option<&'static str>,
+}
+
+impl Terms {
+    /// These for a script that says this about itself, or why it is not run.
+    pub(super) fn under(self, header: Header) -> Result<Self, &'static str> {
+        let refusal = self.refusal.filter(|_| !header.ignores_memory);
+        let writes = header.is_stated && !header.only_reads;
+        match refusal {
+            _ if writes && self.only_reads => {
+                Err("ERR Can not execute a script with write flag using *_ro command.")
+            }
+            Some(text) if writes => Err(text),
+            _ => Ok(Self { only_reads: self.only_reads || header.only_reads, refusal, ..self }),
+        }
+    }
+}
+
+/// Memory for one command and its reply.
+#[derive(Debug, Default)]
+pub(super) struct Buffers {
+    words: Vec<u8>,
+    spans: Vec<Span>,
+    reply: Vec<u8>,
+}
+
+impl Buffers {
+    pub(super) fn shrink(&mut self) {
+        if self.words.capacity().max(self.spans.capacity()).max(self.reply.capacity()) > KEPT_BYTES
+        {
+            *self = Self::default();
+        }
+    }
+
+    fn begin(&mut self, words: &mut dyn Iterator<Item = &[u8]>) {
+        self.words.clear();
+        self.spans.clear();
+        self.reply.clear();
+        for word in words {
+            self.spans.push(Span { start: self.words.len() as u32, bytes: word.len() as u32 });
+            self.words.extend_from_slice(word);
+        }
+    }
+}
+
+/// What one run of a script reaches.
+pub(super) struct Calls<'a, 'k> {
+    pub(super) keyspace: &'a mut Keyspace<'k>,
+    pub(super) terms: Terms,
+    pub(super) timer: &'a mut Timer,
+    pub(super) draws: &'a mut u64,
+    pub(super) gauges: &'a ScriptGauges,
+    pub(super) buffers: &'a mut Buffers,
+    /// Of the slot before the script's first write, once there was one.
+    pub(super) bytes_before: Option<usize>,
+    /// The slot of its first key, if that was looked for.
+    pub(super) wanted: Option<Slot>,
+}
+
+impl Host for Calls<'_, '_> {
+    fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
+        let mut buffers = std::mem::take(self.buffers);
+        buffers.begin(words);
+        let reply = &mut Reply::new(&mut buffers.reply, resp3);
+        if let Err(text) = self.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
+            reply.error(&text);
+        }
+        *self.buffers = buffers;
+        &self.buffers.reply
+    }
+
+    fn knows(&self, name: &[u8]) -> bool {
+        registry::find(name).is_some()
+    }
+
+    fn end(&mut self) -> Option<String> {
+        if self.wanted.is_some() || self.gauges.is_killed() {
+            return Some(KILLED.to_owned());
+        }
+        self.timer.is_up().then(|| {
+            self.gauges.overdue.set(self.gauges.overdue.get() + 1);
+            let millis = self.timer.time.max.as_millis();
+            let fate =
+                self.bytes_before.map_or("It has written nothing", |_| "What it wrote stays");
+            format!("ERR Script ended: it ran longer than {millis} ms (--script-time-max). {fate}.")
+        })
+    }
+}
+
+impl Calls<'_, '_> {
+    fn execute(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), Cow<'static, str>> {
+        use SessionCommand as C;
+        let command = registry::resolve(args).map_err(|refuse| refused(&refuse, args.get(0)))?;
+        match (command.place, args.len()) {
+            // Each may take long, so that the next look at the time would be late.
+            (Place::Sweep(_), _) if self.timer.is_up() => return Err(KILLED.into()),
+            (Place::Slot(_) | Place::Split(..) | Place::Across(_) | Place::Sweep(_), _) => {
+                self.check_keys(command, args)?;
+                if command.is_write() {
+                    self.check_write(command, args)?;
+                }
+                in_slot::run(command, args, self.draws, self.keyspace, reply);
+            }
+            (Place::Session(C::Ping), 1) => reply.status("PONG"),
+            (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
+            (Place::Session(C::Time), _) => reply.time(self.keyspace.now()),
+            (Place::Session(C::Select), _) => {
+                self.keyspace.select(databases::beside(self.keyspace.database(), args.get(1))?);
+                reply.ok();
+            }
+            _ => return Err("ERR This Redis command is not allowed from script".into()),
+        }
+        Ok(())
+    }
+
+    fn check_keys(&mut self, command: &Command, args: &Args<'_>) -> Result<(), &'static str> {
+        let database = self.keyspace.database();
+        let mut homes = command.keys(args.len()).map(|index| database.home(args.get(index)));
+        let Some(other) = homes.find(|home| Some(*home) != self.terms.slot) else { return Ok(()) };
+        self.wanted = self.terms.slot.is_none().then_some(other);
+        Err(OTHER_SLOT)
+    }
+
+    /// As in Redis, a script that has written is not stopped half way because memory is full.
+    fn check_write(&mut self, command: &Command, args: &Args<'_>) -> Result<(), Cow<'static, str>> {
+        if self.terms.only_reads {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if args.iter().any(|word| word.len() > self.keyspace.value_bytes_max()) {
+            return Err(BadArgument::TooLong.to_string().into());
+        }
+        let bytes = self.keyspace.slot_bytes();
+        let written = |before| self.keyspace.recorded_bytes().max(bytes.saturating_sub(before));
+        match (self.bytes_before, self.terms.refusal) {
+            (None, Some(text)) if command.needs_memory() => Err(text.into()),
+            (None, _) if !self.gauges.begin_writing() => Err(KILLED.into()),
+            (Some(before), _) if command.needs_memory() && written(before) > WRITTEN_BYTES_MAX => {
+                Err("ERR Script has written 32 MiB, and may write no more.".into())
+            }
+            _ => {
+                self.bytes_before.get_or_insert(bytes);
+                Ok(())
+            }
+        }
+    }
+}
+
+#[cold]
+fn refused(refuse: &Refuse, name: &[u8]) -> String {
+    const UNKNOWN: &str = "ERR Unknown Redis command called from script";
+    match (refuse, missing::instead(name)) {
+        (Refuse::Arity(_), _) => {
+            "ERR Wrong number of args calling Redis command from script".into()
+        }
+        (Refuse::Key { .. }, _) => refuse.to_string(),
+        (_, "") => UNKNOWN.to_owned(),
+        (_, instead) => format!("{UNKNOWN}: '{}'. {instead}.", name.escape_ascii()),
+    }
+}

@@ -1,0 +1,137 @@
+//! EVAL: a script is one more command on one slot, and all that it writes is one change.
+
+mod calls;
+pub(crate) mod texts;
+pub(crate) mod timer;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use piccolo_schema::ids::Slot;
+use piccolo_script::{Input, Machine};
+
+use crate::keyspace::Keyspace;
+use crate::measures::scripts::ScriptGauges;
+use crate::resp::{Args, Reply, number};
+pub(crate) use calls::Terms;
+use calls::{Buffers, Calls, KEPT_BYTES};
+use texts::{Name, Texts};
+use timer::Timer;
+
+const OFF: &str = "ERR scripts are turned off: a node was started with --script-time-max 0";
+
+/// What a shard has for scripts.
+#[derive(Debug, Default)]
+pub(crate) struct Scripts {
+    pub(crate) texts: Texts,
+    pub(crate) timer: Timer,
+    /// Counts how often chance was needed, from a number that differs between shards.
+    pub(super) draws: u64,
+    /// Made for the first script.
+    machine: Option<Machine>,
+    gauges: Arc<ScriptGauges>,
+    buffers: Buffers,
+    reply: Vec<u8>,
+}
+
+/// The indices of the keys of a script among so many arguments, of which the third is `count`.
+pub(crate) fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usize>, &'static str> {
+    match number::parse_i64(count) {
+        None => Err("ERR value is not an integer or out of range"),
+        Some(..0) => Err("ERR Number of keys can't be negative"),
+        Some(count) if count as usize <= arguments - 3 => Ok(3..3 + count as usize),
+        Some(_) => Err("ERR Number of keys can't be greater than number of args"),
+    }
+}
+
+impl Scripts {
+    pub(crate) fn new(seed: u64, gauges: Arc<ScriptGauges>) -> Self {
+        Self { draws: seed, gauges, ..Self::default() }
+    }
+
+    /// Says what is wrong with a text, if it is no script.
+    pub(crate) fn check(&mut self, text: &[u8]) -> Result<(), String> {
+        started(&mut self.machine, &mut self.draws, &self.timer)?.load(text).map(drop)
+    }
+
+    pub(crate) fn remember(&mut self, name: Name, text: &Arc<[u8]>) {
+        self.texts.insert(name, text);
+        self.gauges.texts.set(self.texts.len() as u64);
+    }
+
+    /// Forgets all texts, and gives the machine's memory back.
+    pub(crate) fn forget(&mut self) {
+        (self.texts, self.machine) = (Texts::default(), None);
+        self.gauges.texts.set(0);
+        self.gauges.bytes.set(0);
+    }
+
+    /// Runs a text with the keys and arguments of an EVAL, and replies. One that was begun in no
+    /// slot ends at its first key instead, whose slot is returned.
+    pub(crate) fn run(
+        &mut self,
+        text: &[u8],
+        args: &Args<'_>,
+        terms: Terms,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Option<Slot> {
+        let database = keyspace.database();
+        self.gauges.set_running(true);
+        let outcome = self.write_reply(text, args, terms, keyspace, reply.resp3());
+        self.gauges.set_running(false);
+        self.gauges.bytes.set(self.machine.as_ref().map_or(0, Machine::bytes) as u64);
+        keyspace.select(database);
+        match &outcome {
+            Ok(None) => reply.raw(&self.reply),
+            Ok(Some(_)) => {}
+            Err(text) => reply.error(text),
+        }
+        self.reply.clear();
+        self.reply.shrink_to(KEPT_BYTES);
+        self.buffers.shrink();
+        outcome.ok().flatten()
+    }
+
+    fn write_reply(
+        &mut self,
+        text: &[u8],
+        args: &Args<'_>,
+        terms: Terms,
+        keyspace: &mut Keyspace<'_>,
+        resp3: bool,
+    ) -> Result<Option<Slot>, String> {
+        let Self { timer, draws, machine, gauges, buffers, reply, .. } = self;
+        let keys = declared_keys(args.get(2), args.len())?;
+        let script = started(machine, draws, timer)?.load(text)?;
+        let (terms, word) = (terms.under(script.header)?, |index| args.get(index));
+        let input =
+            Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
+        let mut calls = Calls {
+            keyspace,
+            terms,
+            timer,
+            draws,
+            gauges,
+            buffers,
+            bytes_before: None,
+            wanted: None,
+        };
+        script.run(input, &mut calls, reply);
+        Ok(calls.wanted)
+    }
+}
+
+fn started<'a>(
+    machine: &'a mut Option<Machine>,
+    draws: &mut u64,
+    timer: &Timer,
+) -> Result<&'a mut Machine, &'static str> {
+    if timer.time.max.is_zero() {
+        return Err(OFF);
+    }
+    Ok(machine.get_or_insert_with(|| {
+        *draws = draws.wrapping_add(1);
+        Machine::new(rapidhash::v3::rapidhash_v3(&draws.to_le_bytes()))
+    }))
+}

@@ -1,0 +1,208 @@
+//! A script on its way to its slot, and the SCRIPT command.
+//!
+//! Names are resolved where the client is, and a leader is always sent the text. So it never lacks
+//! one, whoever has just taken over, and nothing is asked twice, which a later command could pass.
+
+use std::sync::Arc;
+
+use piccolo_schema::database::Database;
+
+use super::Clients;
+use super::invocation::{Fate, Invocation};
+use super::redirect::CROSS_SLOT;
+use super::session::Door;
+use crate::command::databases::SEVERAL_SLOTS;
+use crate::command::script::declared_keys;
+use crate::command::script::texts::Name;
+use crate::command::sweep_options::flush_mode;
+use crate::command::{Given, TextCommand};
+use crate::resp::Reply;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::mesh::errand::Errand;
+use crate::shard::slots::Slots;
+use crate::shard::task::{Sweep, SweepKind, Task, Texts, Wanted};
+
+const UNKNOWN: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
+impl Clients {
+    /// EVAL and its like.
+    pub(super) fn take_script(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        call: &Invocation<'_>,
+        given: Given,
+    ) -> Fate {
+        let word = call.args.get(1);
+        let taken = match given {
+            Given::Text => learn(slots, around, word)
+                .and_then(|()| self.place_script(slots, around, call, word)),
+            Given::Name => self.take_named(slots, around, call),
+        };
+        taken.unwrap_or_else(|text| {
+            self.settle(slots, &around.context, call, |reply| reply.error(&text))
+        })
+    }
+
+    fn take_named(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        call: &Invocation<'_>,
+    ) -> Result<Fate, String> {
+        let name = Name::given(call.args.get(1)).ok_or(UNKNOWN)?;
+        let Some(session) = self.connections.session(call.key) else { return Ok(Fate::Taken) };
+        let has_sought = std::mem::take(&mut session.has_sought_script);
+        if let Some(text) = slots.scripts.texts.get(&name).cloned() {
+            let body = &with_text(call, &text);
+            return self.place_script(slots, around, &Invocation { body, ..*call }, &text);
+        }
+        if has_sought {
+            return Err(UNKNOWN.to_owned());
+        }
+        // The command is counted when it is read again.
+        (session.calling, session.has_sought_script) = (None, session.replies.is_empty());
+        let fetch = || Task::Texts(Texts::new(Wanted::Fetched(name, None)));
+        self.begin_task(&mut around.context, call.key, fetch);
+        Ok(Fate::Waits)
+    }
+
+    /// Finds the slot of a script whose text is in its body, and sends it there or queues it.
+    fn place_script(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        call: &Invocation<'_>,
+        text: &[u8],
+    ) -> Result<Fate, String> {
+        let Some(session) = self.connections.session(call.key) else { return Ok(Fate::Taken) };
+        let (mut door, database) = (session.door, session.next_database());
+        let keys = declared_keys(call.args.get(2), call.args.len())?;
+        let (mut slot, mut answer) = (database.slot(), Vec::new());
+        if !keys.is_empty() {
+            let apart = if door == Door::Cluster { CROSS_SLOT } else { SEVERAL_SLOTS };
+            slot = Some(call.slot_of(keys, database).ok_or(apart)?);
+        } else if slot.is_none() && slots.has_done_enough() {
+            self.connections.mark_ready(call.key);
+            return Ok(Fate::Waits);
+        } else if slot.is_none() {
+            let (only_reads, reply) =
+                (!call.command.is_write(), &mut Reply::new(&mut answer, session.resp3));
+            slot = slots.run_to_first_key(&around.context, text, &call.args, only_reads, reply);
+            // Its client has named no slot that it could be sent on for.
+            door = Door::Client;
+        }
+        let call = &Invocation { slot, ..*call };
+        Ok(if slot.is_none() || session.transaction.is_some() {
+            self.settle(slots, &around.context, call, |reply| reply.raw(&answer))
+        } else {
+            self.send_on(slots, around, call, door, database)
+        })
+    }
+
+    /// Gives a reply that is known here: now, or in a transaction with EXEC.
+    fn settle(
+        &mut self,
+        slots: &Slots,
+        context: &Context,
+        call: &Invocation<'_>,
+        write: impl FnOnce(&mut Reply<'_>),
+    ) -> Fate {
+        let Some(session) =
+            self.connections.session(call.key).filter(|session| session.transaction.is_some())
+        else {
+            self.say(call.key, write);
+            return Fate::Taken;
+        };
+        let mut reply = Vec::new();
+        write(&mut Reply::new(&mut reply, session.resp3));
+        self.queue(slots, context, call, reply)
+    }
+
+    /// SCRIPT. In a transaction no slot is asked, or that would be atomic no more.
+    pub(super) fn take_text_command(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        call: &Invocation<'_>,
+        which: TextCommand,
+    ) -> Fate {
+        let Invocation { key, args, .. } = *call;
+        let wanted = match which {
+            TextCommand::Flush => return self.flush_scripts(slots, around, call),
+            TextCommand::Kill => {
+                return self
+                    .settle(slots, &around.context, call, |reply| kill(&around.context, reply));
+            }
+            TextCommand::Load => learn(slots, around, args.get(2))
+                .map(|()| Wanted::Stored(Name::of(args.get(2)), args.get(2).into())),
+            TextCommand::Exists => {
+                let known = args.iter().skip(2).map(|word| match Name::given(word) {
+                    Some(name) if slots.scripts.texts.get(&name).is_some() => (true, None),
+                    name => (false, name),
+                });
+                Ok(Wanted::Known(known.collect()))
+            }
+        };
+        let is_queued =
+            self.connections.session(key).is_some_and(|session| session.transaction.is_some());
+        match wanted {
+            Err(text) => self.settle(slots, &around.context, call, |reply| reply.error(&text)),
+            Ok(wanted) if is_queued => {
+                self.settle(slots, &around.context, call, |reply| wanted.write(reply))
+            }
+            Ok(wanted) => Fate::of(
+                self.begin_task(&mut around.context, key, || Task::Texts(Texts::new(wanted))),
+            ),
+        }
+    }
+
+    /// The shards of other nodes forget theirs as they empty a slot.
+    fn flush_scripts(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        call: &Invocation<'_>,
+    ) -> Fate {
+        if flush_mode(&call.args, 2).is_err() {
+            return self.deny(call.key, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+        }
+        slots.scripts.forget();
+        around.mesh.tell_all(&Errand::ForgetScripts);
+        let sweep = || Task::Sweep(Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None));
+        Fate::of(self.begin_task(&mut around.context, call.key, sweep))
+    }
+}
+
+/// Has this node know a text by its name, if it is a script.
+fn learn(slots: &mut Slots, around: &mut Around, text: &[u8]) -> Result<(), String> {
+    if !slots.scripts.texts.contains(text) {
+        slots.scripts.check(text)?;
+        let (name, text) = (Name::of(text), Arc::from(text));
+        slots.scripts.remember(name, &text);
+        around.mesh.tell_all(&Errand::RememberScript(name, text));
+    }
+    Ok(())
+}
+
+/// The EVAL that an EVALSHA stands for.
+fn with_text(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
+    let mut body = Vec::with_capacity(call.body.len() + text.len());
+    let mut words = Reply::new(&mut body, false);
+    words.array(call.args.len());
+    words.bulk(if call.command.is_write() { b"EVAL" } else { b"EVAL_RO" });
+    words.bulk(text);
+    call.args.iter().skip(2).for_each(|word| words.bulk(word));
+    body
+}
+
+fn kill(context: &Context, reply: &mut Reply<'_>) {
+    match context.shared.iter().filter_map(|shared| shared.scripts.kill()).max() {
+        Some(true) => reply.ok(),
+        Some(false) => {
+            reply.error("UNKILLABLE The script has written. It ends when its time is up.");
+        }
+        None => reply.error("NOTBUSY No scripts in execution right now."),
+    }
+}

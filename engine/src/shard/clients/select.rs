@@ -1,0 +1,37 @@
+//! Which database a connection has.
+
+use piccolo_schema::database::Database;
+
+use super::Clients;
+use super::session::{Door, Pause};
+use crate::command::databases;
+use crate::shard::context::Context;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::stream::StreamKey;
+
+/// The database that SELECT names, or why a client at this door cannot have it.
+pub(crate) fn selectable(context: &Context, door: Door, word: &[u8]) -> Result<Database, String> {
+    let database = databases::named(word)?;
+    if door == Door::Cluster && database.slot().is_some() {
+        let own = context.members.node(context.me);
+        let address = own.map(|node| format!(", {}", node.client)).unwrap_or_default();
+        let why = "the databases 16 to 31 are at the client door";
+        return Err(format!("ERR DB index is out of range: {why}{address}"));
+    }
+    if database != Database::FIRST && !context.members.have_databases() {
+        return Err(ClusterError::OldMember.to_string());
+    }
+    Ok(database)
+}
+
+impl Clients {
+    /// Gives a connection another database.
+    pub(crate) fn select(&mut self, key: StreamKey, database: Database) {
+        let Some(session) = self.connections.session(key) else { return };
+        if std::mem::replace(&mut session.database, database).slot() != database.slot() {
+            // A pause that is over at once: commands that were read ahead lie in other slots.
+            session.pause = Pause::UntilAtMost(usize::MAX);
+            self.connections.mark_ready(key);
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! How large each database but the first is in a shard. The first is what is left of the sums.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use piccolo_schema::database::Database;
+
+/// Entries, and the bytes of them and their tables.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Size {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+}
+
+/// Written by whoever has the shard, and read by anybody.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sizes(Arc<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// Entries and bytes in slots that are led here.
+    led: [[AtomicUsize; 2]; Database::COUNT],
+    lasting_bytes: AtomicUsize,
+}
+
+impl Sizes {
+    /// Of a database in the slots that are led here.
+    pub(crate) fn led(&self, database: Database) -> Size {
+        let [entries, bytes] = &self.0.led[usize::from(database.number())];
+        Size { entries: entries.load(Relaxed), bytes: bytes.load(Relaxed) }
+    }
+
+    /// Bytes of the databases that are never evicted, led here or not.
+    pub(crate) fn lasting_bytes(&self) -> usize {
+        self.0.lasting_bytes.load(Relaxed)
+    }
+
+    /// A table has another size.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn count(&self, database: Database, is_led: bool, before: Size, after: Size) {
+        let change = |sum: &AtomicUsize, before, after| {
+            sum.store(sum.load(Relaxed) + after - before, Relaxed);
+        };
+        if !database.is_cache() {
+            change(&self.0.lasting_bytes, before.bytes, after.bytes);
+        }
+        let led = self.0.led.get(usize::from(database.number()));
+        if let Some([entries, bytes]) = led.filter(|_| is_led && database != Database::FIRST) {
+            change(entries, before.entries, after.entries);
+            change(bytes, before.bytes, after.bytes);
+        }
+    }
+}

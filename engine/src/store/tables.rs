@@ -1,0 +1,171 @@
+//! The entries of one slot: a table for each database that has any there.
+
+use piccolo_schema::database::Database;
+use piccolo_schema::time::UnixMillis;
+
+use super::record::Record;
+use super::{Entry, KeyHasher, SlotTable};
+
+/// The tables of one slot. That of the database used last is *open*: it lies here and not behind a
+/// pointer, so that whoever stays with one database pays nothing for there being others.
+#[derive(Debug, Default)]
+#[repr(C)]
+pub struct Tables {
+    /// None of them is empty, nor is the list.
+    #[expect(clippy::box_collection, reason = "one word in each of thousands of slots, not three")]
+    closed: Option<Box<Vec<(Database, SlotTable)>>>,
+    database: Database,
+    pub(crate) open: SlotTable,
+}
+
+impl Tables {
+    /// No entries; allocates nothing.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Whose table is open.
+    #[inline]
+    pub fn database(&self) -> Database {
+        self.database
+    }
+
+    /// Opens the table of a database.
+    #[inline]
+    pub fn select(&mut self, database: Database) -> &mut SlotTable {
+        if self.database != database {
+            self.switch(database);
+        }
+        &mut self.open
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn switch(&mut self, to: Database) {
+        let wanted = self.closed.as_mut().and_then(|closed| {
+            let at = closed.iter().position(|(database, _)| *database == to)?;
+            Some(closed.swap_remove(at).1)
+        });
+        let before = std::mem::replace(&mut self.open, wanted.unwrap_or_default());
+        if before.is_empty() {
+            self.closed.take_if(|closed| closed.is_empty());
+        } else {
+            let closed = self.closed.get_or_insert_default();
+            closed.reserve_exact(1);
+            closed.push((self.database, before));
+        }
+        self.database = to;
+    }
+
+    /// Whether the first database is open, and no other has entries.
+    #[inline]
+    pub(super) fn is_first_alone(&self) -> bool {
+        self.closed.is_none() && self.database == Database::FIRST
+    }
+
+    /// Every table that has entries, in no order.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = (Database, &SlotTable)> {
+        let closed = self.closed.as_deref().map_or(&[][..], Vec::as_slice);
+        let open = (!self.open.is_empty()).then_some((self.database, &self.open));
+        open.into_iter().chain(closed.iter().map(|(database, table)| (*database, table)))
+    }
+
+    /// The lowest database with entries whose number is at least this one.
+    pub(crate) fn next_from(&self, number: u8) -> Option<Database> {
+        self.iter().map(|(database, _)| database).filter(|next| next.number() >= number).min()
+    }
+
+    /// Number of the keys of clients, expired ones included.
+    pub fn len(&self) -> usize {
+        self.iter().filter(|(of, _)| *of != Database::SCRIPTS).map(|(_, table)| table.len()).sum()
+    }
+
+    /// Whether there are neither keys nor scripts.
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.closed.is_none()
+    }
+
+    /// Bytes of all [tables](SlotTable::bytes).
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.iter().map(|(_, table)| table.bytes()).sum()
+    }
+
+    /// No entry ends before this.
+    #[inline]
+    pub fn first_expiry(&self) -> Option<UnixMillis> {
+        match self.closed {
+            None => self.open.first_expiry(),
+            Some(_) => self.iter().filter_map(|(_, table)| table.first_expiry()).min(),
+        }
+    }
+
+    /// Takes all entries out of the open table.
+    pub(crate) fn take_open(&mut self) -> Self {
+        Self { open: std::mem::take(&mut self.open), ..Self::default() }
+    }
+
+    /// A [step of dropping](SlotTable::drop_step) them. Returns whether none is left.
+    pub(crate) fn drop_step(&mut self, entries_max: usize) -> bool {
+        if self.open.drop_step(entries_max)
+            && let Some(next) = self.next_from(0)
+        {
+            self.select(next);
+        }
+        self.is_empty()
+    }
+
+    /// Appends about so many bytes of records: the entries of all databases whose hash is at least
+    /// `from`, and below the one returned. So one hash says how far a snapshot or an image is.
+    pub(crate) fn write_piece(
+        &self,
+        hasher: &KeyHasher,
+        from: u64,
+        bytes_aim: usize,
+        to: &mut Vec<u8>,
+    ) -> Option<u64> {
+        let mut write = |database, entry: Entry<'_>| {
+            Record::Put(entry).write_in(database, to);
+            to.len() < bytes_aim
+        };
+        if self.closed.is_none() {
+            return self.open.walk(hasher, from, |_, entry| write(self.database, entry));
+        }
+        let share = bytes_aim / self.iter().count();
+        let end =
+            self.iter().filter_map(|(_, table)| hash_behind(table, hasher, from, share)).min();
+        for (database, table) in self.iter() {
+            table.walk(hasher, from, |hash, entry| {
+                let is_inside = end.is_none_or(|end| hash < end);
+                if is_inside {
+                    write(database, entry);
+                }
+                is_inside
+            });
+        }
+        end
+    }
+
+    /// Equal for equal entries, however they came about.
+    pub fn digest(&self, hasher: &KeyHasher) -> u64 {
+        let (mut sum, mut bytes) = (0_u64, Vec::new());
+        for (database, table) in self.iter() {
+            table.walk(hasher, 0, |_, entry| {
+                bytes.clear();
+                Record::Put(entry).write_in(database, &mut bytes);
+                sum = sum.wrapping_add(hasher.hash(&bytes));
+                true
+            });
+        }
+        sum
+    }
+}
+
+/// Where a walk goes on behind entries of so many bytes.
+fn hash_behind(table: &SlotTable, hasher: &KeyHasher, from: u64, mut bytes: usize) -> Option<u64> {
+    table.walk(hasher, from, |_, entry| {
+        bytes = bytes.saturating_sub(entry.key.len() + entry.value.len());
+        bytes > 0
+    })
+}

@@ -1,0 +1,87 @@
+//! Scripts by their names, and at the limits of a node.
+
+use std::time::Duration;
+
+use piccolo_engine::shard::ScriptTime;
+
+use crate::{Node, told};
+
+/// Of `return 1`.
+const NAME: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+
+#[test]
+fn a_name_is_known_from_load_or_eval_until_script_flush() {
+    let (mut node, asks) =
+        (Node::new(None), format!("SCRIPT EXISTS {NAME}\nEVALSHA {NAME} 0\nPING\n"));
+    for tells in ["SCRIPT LOAD 'return 1'\nFLUSHALL\n", "EVAL 'return 1' 0\n"] {
+        node.told(tells);
+        assert_eq!(node.told(&asks.to_uppercase()).0, "*1\n:1\n:1\n+PONG\n");
+        node.told("SCRIPT FLUSH\n");
+        assert_eq!(
+            node.told(&asks).0,
+            "*1\n:0\n-NOSCRIPT No matching script. Please use EVAL.\n+PONG\n"
+        );
+    }
+}
+
+#[test]
+fn a_script_without_declared_keys_is_executed_once_though_it_catches_errors() {
+    let said = told("EVAL \"pcall(redis.call, 'incr', 'k') return redis.pcall('incr', 'k')\" 0\n");
+    assert_eq!(said.0, ":2\n");
+}
+
+#[test]
+fn a_full_node_lets_a_script_release_a_lock_and_take_none() {
+    let mut node = Node::new(None);
+    node.told("SET lock 1\nSET other 1\nCONFIG SET maxmemory 1\n");
+    assert!(node.told("SCRIPT LOAD 'return 1'\n").0.contains(NAME));
+    assert_eq!(node.told("EVAL \"return redis.call('del', KEYS[1])\" 1 lock\n").0, ":1\n");
+    assert!(node.told("EVAL \"redis.call('set', KEYS[1], 1)\" 1 lock\n").0.starts_with("-OOM"));
+}
+
+#[test]
+fn a_script_leaves_nothing_to_the_next() {
+    let mut node = Node::new(None);
+    for change in [
+        "cjson.encode = nil",
+        "rawset(_G, 'x', 1)",
+        "getmetatable('').__index = {}",
+        "setmetatable(_G, {})",
+    ] {
+        assert!(
+            node.told(&format!("EVAL \"{change}\" 0\n")).0.contains("readonly table"),
+            "{change}"
+        );
+    }
+    node.told("EVAL 'cjson.encode_number_precision(1) ARGV[1] = 5' 0\n");
+    assert_eq!(node.told("EVAL 'return cjson.encode({123, #ARGV})' 0\n").0, "$7\n[123,0]\n");
+}
+
+#[test]
+fn files_as_editors_save_them_run_or_are_named() {
+    assert_eq!(told("EVAL \"\\xef\\xbb\\xbf-- a\\r\\nreturn 1\\r\\n\" 0\n").0, ":1\n");
+    assert!(told("EVAL \"\\xff\\xfer\\x00\" 0\n").0.contains("UTF-16"));
+}
+
+#[test]
+fn a_pipeline_of_endless_scripts_lets_each_turn_end() {
+    for keys in ["0", "1 k"] {
+        let mut node = Node::new(None);
+        node.shard.set_script_time(ScriptTime { max: Duration::from_millis(50), clock: None });
+        node.shard.received(
+            node.client,
+            format!("EVAL 'while 1 do end' {keys}\r\n").repeat(9).as_bytes(),
+        );
+        node.shard.turn();
+        let first = String::from_utf8_lossy(node.shard.output(node.client)).lines().count();
+        assert!((1..=2).contains(&first), "{first}");
+        assert_eq!(node.told("").0.matches("ran longer than 50 ms").count(), 9);
+    }
+}
+
+#[test]
+fn without_time_no_script_is_even_compiled() {
+    let mut node = Node::new(None);
+    node.shard.set_script_time(ScriptTime { max: Duration::ZERO, clock: None });
+    assert_eq!(node.told("EVAL ( 0\nSCRIPT LOAD (\n").0.matches("turned off").count(), 2);
+}

@@ -1,0 +1,41 @@
+//! The first line of a script, if it begins with `#!`.
+
+/// What a script says about itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Header {
+    /// It has such a line, and so is refused as a whole where it could not write.
+    pub is_stated: bool,
+    /// `no-writes`
+    pub only_reads: bool,
+    /// `allow-oom`
+    pub ignores_memory: bool,
+}
+
+impl Header {
+    /// Parts a text into its header and its code, whose lines keep their numbers.
+    pub(crate) fn split(text: &[u8]) -> Result<(Self, &[u8]), String> {
+        if !text.starts_with(b"#!") {
+            return Ok((Self::default(), text));
+        }
+        let end = text.iter().position(|byte| *byte == b'\n');
+        let (line, code) = text.split_at(end.ok_or("ERR Invalid script shebang")?);
+        let line = String::from_utf8_lossy(line);
+        let mut words = line.split_ascii_whitespace();
+        if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
+            return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+        }
+        let mut header = Self { is_stated: true, ..Self::default() };
+        for word in words {
+            let unknown = || format!("ERR Unknown lua shebang option: {word}");
+            for flag in word.strip_prefix("flags=").ok_or_else(unknown)?.split_terminator(',') {
+                match flag {
+                    "no-writes" => header.only_reads = true,
+                    "allow-oom" => header.ignores_memory = true,
+                    "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                    _ => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
+                }
+            }
+        }
+        Ok((header, code))
+    }
+}

@@ -1,0 +1,67 @@
+//! What the Lua of Redis has, and Luau has not or has otherwise.
+
+use std::ffi::CStr;
+
+use super::arguments::{Results, integer, require, result, text};
+use crate::luau::{Stack, Value};
+use crate::run::Run;
+
+/// Bytes of a script at most: the compiler is limited by nothing else.
+pub const TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// Pushes code as a function, or says what is wrong with it.
+pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(), String> {
+    if code.len() > TEXT_BYTES_MAX {
+        return Err(format!("a text of {} bytes; at most {TEXT_BYTES_MAX} are taken", code.len()));
+    }
+    if code.starts_with(b"\xff\xfe") || code.starts_with(b"\xfe\xff") {
+        return Err("the text is in UTF-16: save it as UTF-8".to_owned());
+    }
+    stack.push_code(Some(name), code.strip_prefix(b"\xef\xbb\xbf").unwrap_or(code))
+}
+
+/// Sees an error that nobody catches, while its callers are still there.
+#[expect(clippy::unnecessary_wraps, reason = "it stands in the table of functions")]
+pub(super) fn note_line(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    run.line = (1..8).find_map(|level| stack.line(level));
+    Ok(1)
+}
+
+pub(super) fn loadstring(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let code = text(stack, 1)?.into_owned();
+    run.ask_host();
+    let Err(why) = compile(stack, c"=(loadstring)", &code) else { return Ok(1) };
+    stack.push(Value::Nil);
+    stack.push(Value::Text(why.as_bytes()));
+    Ok(2)
+}
+
+/// Counts and collects. How the collector works is not for one script to set.
+pub(super) fn collectgarbage(stack: &mut Stack, _: &mut Run<'_>) -> Results {
+    let mut kibibytes = 0.0;
+    match stack.at(1) {
+        Value::Text(b"count") => kibibytes = stack.memory_bytes() as f64 / 1024.0,
+        Value::Text(b"collect") | Value::Nil => stack.collect(),
+        _ => {}
+    }
+    result(stack, Value::Number(kibibytes))
+}
+
+/// By `lrand48` of POSIX, so that a seed gives the numbers that it gives in Redis.
+pub(super) fn random(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    *run.random = run.random.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48);
+    let fraction = f64::from((*run.random >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
+    let (least, most) = match stack.top() {
+        0 => return result(stack, Value::Number(fraction)),
+        1 => (1.0, integer(stack, 1)? as f64),
+        2 => (integer(stack, 1)? as f64, integer(stack, 2)? as f64),
+        _ => return Err("wrong number of arguments".into()),
+    };
+    require(least <= most, stack.top(), "interval is empty")?;
+    result(stack, Value::Number((fraction * (most - least + 1.0)).floor() + least))
+}
+
+pub(super) fn randomseed(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    *run.random = u64::from(integer(stack, 1)? as u32) << 16 | 0x330e;
+    Ok(0)
+}

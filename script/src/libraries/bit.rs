@@ -1,0 +1,40 @@
+//! `bit`: numbers as 32 bits, and results with a sign.
+
+use super::arguments::{Results, number, result};
+use crate::luau::{Stack, Value};
+use crate::run::Raise;
+
+/// A number to which this is added has its rounded integer in its lowest bits.
+const ROUNDING: f64 = (3_u64 << 51) as f64;
+
+pub(super) fn map(stack: &mut Stack, change: fn(u32) -> u32) -> Results {
+    signed(change(bits(stack, 1)?), stack)
+}
+
+pub(super) fn fold(stack: &mut Stack, join: fn(u32, u32) -> u32) -> Results {
+    let mut all = bits(stack, 1)?;
+    for place in (2..=stack.top()).rev() {
+        all = join(all, bits(stack, place)?);
+    }
+    signed(all, stack)
+}
+
+pub(super) fn shift(stack: &mut Stack, by: fn(u32, u32) -> u32) -> Results {
+    signed(by(bits(stack, 1)?, bits(stack, 2)?), stack)
+}
+
+/// The last so many digits; capitals if their number is negative.
+pub(super) fn tohex(stack: &mut Stack) -> Results {
+    let value = bits(stack, 1)?;
+    let digits = if stack.top() < 2 { 8 } else { bits(stack, 2)? as i32 };
+    let all = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
+    result(stack, Value::Text(&all.as_bytes()[8 - digits.unsigned_abs().min(8) as usize..]))
+}
+
+fn bits(stack: &Stack, place: usize) -> Result<u32, Raise> {
+    Ok((number(stack, place)? + ROUNDING).to_bits() as u32)
+}
+
+fn signed(bits: u32, stack: &mut Stack) -> Results {
+    result(stack, Value::Number(f64::from(bits as i32)))
+}

@@ -1,0 +1,50 @@
+//! The settings of `cjson`. Each function sets what it is given, and returns what is set.
+
+use std::ops::RangeInclusive;
+
+use super::arguments::{Results, integer_or, require, result};
+use crate::luau::{Stack, Value};
+use crate::run::{Raise, Run};
+
+const ANY: i64 = i32::MAX as i64;
+
+pub(super) fn sparse_array(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let [converts, ratio, safe] = &mut run.json.sparse;
+    // So that no result is taken for an argument.
+    (0..3).for_each(|_| stack.push(Value::Nil));
+    Ok(switch(stack, converts)?
+        + count(stack, 2, 0..=ANY, ratio)?
+        + count(stack, 3, 0..=ANY, safe)?)
+}
+
+pub(super) fn depth(stack: &mut Stack, setting: &mut usize) -> Results {
+    count(stack, 1, 1..=ANY, setting)
+}
+
+pub(super) fn precision(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    count(stack, 1, 1..=14, &mut run.json.precision)
+}
+
+pub(super) fn switch(stack: &mut Stack, setting: &mut usize) -> Results {
+    *setting = match stack.at(1) {
+        Value::Nil => *setting,
+        Value::Boolean(false) | Value::Text(b"off") => 0,
+        Value::Boolean(true) | Value::Text(b"on") => 1,
+        Value::Text(b"null") => 2,
+        _ => return Err(Raise::Argument(1, "invalid option".to_owned())),
+    };
+    result(stack, [Value::Boolean(false), Value::Boolean(true), Value::Text(b"null")][*setting])
+}
+
+fn count(
+    stack: &mut Stack,
+    place: usize,
+    range: RangeInclusive<i64>,
+    setting: &mut usize,
+) -> Results {
+    let given = integer_or(stack, place, *setting as i64)?;
+    let why = format!("expected integer between {} and {}", range.start(), range.end());
+    require(range.contains(&given), place, &why)?;
+    *setting = given as usize;
+    result(stack, Value::Number(given as f64))
+}

@@ -1,0 +1,116 @@
+//! What scripts can call beside the language: `redis`, `cjson`, `cmsgpack`, `struct`, `bit`.
+
+mod arguments;
+mod base;
+mod bit;
+mod json;
+mod json_decode;
+mod json_encode;
+mod msgpack_pack;
+mod msgpack_unpack;
+mod redis;
+mod structs;
+
+pub use base::TEXT_BYTES_MAX;
+pub(crate) use base::compile;
+
+use crate::luau::{Guest, Kept, Stack, State, Value};
+use crate::run::{Raise, Run};
+use arguments::Results;
+
+type Function = fn(&mut Stack, &mut Run<'_>) -> Results;
+
+/// Every function in Rust, by where scripts find it. The first is the handler of errors.
+const FUNCTIONS: &[(&str, Function)] = &[
+    ("", base::note_line),
+    ("_G.loadstring", base::loadstring),
+    ("_G.collectgarbage", base::collectgarbage),
+    ("math.random", base::random),
+    ("math.randomseed", base::randomseed),
+    ("redis.call", redis::call),
+    ("redis.pcall", redis::pcall),
+    ("redis.error_reply", redis::error_reply),
+    ("redis.status_reply", redis::status_reply),
+    ("redis.sha1hex", redis::sha1hex),
+    ("redis.log", redis::log),
+    ("redis.setresp", redis::setresp),
+    ("redis.set_repl", redis::set_repl),
+    ("redis.acl_check_cmd", redis::acl_check_cmd),
+    ("cjson.encode", json_encode::encode),
+    ("cjson.decode", json_decode::decode),
+    ("cjson.encode_sparse_array", json::sparse_array),
+    ("cjson.encode_max_depth", |stack, run| json::depth(stack, &mut run.json.encode_depth)),
+    ("cjson.decode_max_depth", |stack, run| json::depth(stack, &mut run.json.decode_depth)),
+    ("cjson.encode_number_precision", json::precision),
+    ("cjson.encode_keep_buffer", |stack, _| json::switch(stack, &mut 1)),
+    ("cjson.encode_invalid_numbers", |stack, run| {
+        json::switch(stack, &mut run.json.encodes_invalid)
+    }),
+    ("cjson.decode_invalid_numbers", |stack, run| {
+        json::switch(stack, &mut run.json.decodes_invalid)
+    }),
+    ("cmsgpack.pack", msgpack_pack::pack),
+    ("cmsgpack.unpack", msgpack_unpack::all),
+    ("cmsgpack.unpack_one", msgpack_unpack::one),
+    ("cmsgpack.unpack_limit", msgpack_unpack::limited),
+    ("struct.pack", structs::pack),
+    ("struct.unpack", structs::unpack),
+    ("struct.size", structs::size),
+    ("bit.tobit", |stack, _| bit::map(stack, |bits| bits)),
+    ("bit.bnot", |stack, _| bit::map(stack, |bits| !bits)),
+    ("bit.bswap", |stack, _| bit::map(stack, u32::swap_bytes)),
+    ("bit.band", |stack, _| bit::fold(stack, |all, bits| all & bits)),
+    ("bit.bor", |stack, _| bit::fold(stack, |all, bits| all | bits)),
+    ("bit.bxor", |stack, _| bit::fold(stack, |all, bits| all ^ bits)),
+    ("bit.lshift", |stack, _| bit::shift(stack, u32::wrapping_shl)),
+    ("bit.rshift", |stack, _| bit::shift(stack, u32::wrapping_shr)),
+    ("bit.arshift", |stack, _| bit::shift(stack, |bits, by| (bits as i32).wrapping_shr(by) as u32)),
+    ("bit.rol", |stack, _| bit::shift(stack, u32::rotate_left)),
+    ("bit.ror", |stack, _| bit::shift(stack, u32::rotate_right)),
+    ("bit.tohex", |stack, _| bit::tohex(stack)),
+];
+
+/// Gives a new state its globals, for good. Returns the handler of errors.
+pub(crate) fn install(state: &mut State) -> Kept {
+    crate::reply::push_tagged(state.stack(), "cjson.null", Value::Null);
+    for (number, (path, _)) in FUNCTIONS.iter().enumerate().skip(1) {
+        state.stack().push(Value::Text(path.as_bytes()));
+        state.push_function(number);
+        state.stack().put();
+    }
+    state.stack().set_global(c"natives");
+    state.push_function(0);
+    let compiled = state.stack().push_code(None, include_bytes!("prelude.lua"));
+    assert!(compiled.is_ok() && state.call(None), "the prelude fails: {compiled:?}");
+    state.freeze();
+    state.stack().truncate(1);
+    state.stack().keep()
+}
+
+impl Guest for Run<'_> {
+    fn call(&mut self, function: usize, stack: &mut Stack) -> Option<usize> {
+        let (path, function) = FUNCTIONS[function];
+        function(stack, self).map_err(|raise| push_error(stack, path, raise)).ok()
+    }
+
+    fn must_end(&mut self) -> bool {
+        self.step()
+    }
+}
+
+#[cold]
+fn push_error(stack: &mut Stack, path: &str, raise: Raise) {
+    let line = stack.line(1);
+    let text = match raise {
+        Raise::Last => return,
+        Raise::End => return stack.push(Value::Nil),
+        Raise::Reply(text) => return redis::push_refusal(stack, text),
+        Raise::Text(text) => text,
+        Raise::Argument(place, why) => {
+            let name = line.and(path.rsplit('.').next()).unwrap_or("?");
+            format!("bad argument #{place} to '{name}' ({why})")
+        }
+    };
+    let place = line.map(|line| format!("user_script:{line}: ")).unwrap_or_default();
+    stack.push(Value::Text((place + &text).as_bytes()));
+}

@@ -1,0 +1,106 @@
+//! `cmsgpack.unpack`, `unpack_one` and `unpack_limit`.
+
+use super::arguments::{RESULTS_MAX, Results, integer, integer_or, text};
+use crate::luau::{Stack, Value};
+use crate::run::{DEPTH_MAX, Raise, Run};
+
+pub(super) fn all(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    unpack(0, 0, stack, run)
+}
+
+pub(super) fn one(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    unpack(1, integer_or(stack, 2, 0)?, stack, run)
+}
+
+pub(super) fn limited(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    unpack(integer(stack, 2)?, integer_or(stack, 3, 0)?, stack, run)
+}
+
+/// Unless all is asked for, by two zeros, the first result is where to go on: -1 at the end.
+fn unpack(limit: i64, offset: i64, stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let packed = text(stack, 1)?.into_owned();
+    let (bytes, wants_all) = (packed.len(), (limit, offset) == (0, 0));
+    if offset < 0 || limit < 0 {
+        let what = "Invalid request to unpack";
+        return Err(Raise::Text(format!("{what} with offset of {offset} and limit of {limit}.")));
+    }
+    let beyond =
+        || Raise::Text(format!("Start offset {offset} greater than input length {bytes}."));
+    let mut unpacker = Unpacker { run, rest: packed.get(offset as usize..).ok_or_else(beyond)? };
+    stack.truncate(1);
+    while !unpacker.rest.is_empty() && (wants_all || stack.top() <= limit as usize) {
+        unpacker.value(stack, 0)?;
+    }
+    let next = if unpacker.rest.is_empty() { -1.0 } else { (bytes - unpacker.rest.len()) as f64 };
+    stack.replace(1, Value::Number(next));
+    Ok(stack.top() - usize::from(wants_all))
+}
+
+struct Unpacker<'a, 'r> {
+    run: &'a mut Run<'r>,
+    rest: &'a [u8],
+}
+
+impl<'a> Unpacker<'a, '_> {
+    fn value(&mut self, stack: &mut Stack, depth: usize) -> Result<(), Raise> {
+        self.run.go_on(stack, 0)?;
+        if depth > DEPTH_MAX || stack.top() > RESULTS_MAX {
+            return Err("stack overflow (too many values at once, or too deep)".into());
+        }
+        let tag = self.take(1)?[0];
+        let (items, is_map) = match tag {
+            0x80..0xa0 => (u64::from(tag & 15), tag < 0x90),
+            0xdc..0xe0 => (self.unsigned(2 << (tag & 1))?, tag >= 0xde),
+            _ => return self.scalar(tag).map(|value| stack.push(value)),
+        };
+        stack.push(Value::Table);
+        for number in 1..=items {
+            if is_map {
+                self.value(stack, depth + 1)?;
+            } else {
+                stack.push(Value::Number(number as f64));
+            }
+            let why = if stack.last() == Value::Nil {
+                "table index is nil"
+            } else {
+                "table index is NaN"
+            };
+            self.value(stack, depth + 1)?;
+            if !stack.put() {
+                stack.push(Value::Text(why.as_bytes()));
+                return Err(Raise::Last);
+            }
+        }
+        Ok(())
+    }
+
+    fn scalar(&mut self, tag: u8) -> Result<Value<'a>, Raise> {
+        Ok(match tag {
+            ..0x80 | 0xe0.. => Value::Number((tag as i8).into()),
+            0xa0..0xc0 => Value::Text(self.take(usize::from(tag & 31))?),
+            0xc0 => Value::Nil,
+            0xc2 | 0xc3 => Value::Boolean(tag == 0xc3),
+            0xca => Value::Number(f32::from_bits(self.unsigned(4)? as u32).into()),
+            0xcb => Value::Number(f64::from_bits(self.unsigned(8)?)),
+            // In Redis, too, the highest of 64 bits is a sign.
+            0xcc..0xd0 => Value::Number(self.unsigned(1 << (tag & 3))? as i64 as f64),
+            0xd0..0xd4 => {
+                let unused = 64 - (8 << (tag & 3));
+                Value::Number(((self.unsigned(1 << (tag & 3))? << unused) as i64 >> unused) as f64)
+            }
+            0xd9..0xdc => {
+                let bytes = self.unsigned(1 << (tag - 0xd9))?;
+                Value::Text(self.take(bytes as usize)?)
+            }
+            _ => return Err("Bad data format in input.".into()),
+        })
+    }
+
+    fn unsigned(&mut self, bytes: usize) -> Result<u64, Raise> {
+        Ok(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    fn take(&mut self, bytes: usize) -> Result<&'a [u8], Raise> {
+        Ok(self.rest.split_off(..bytes).ok_or("Missing bytes in input.")?)
+    }
+}

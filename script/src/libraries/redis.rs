@@ -1,0 +1,146 @@
+//! `redis`: commands, and what goes with them.
+
+use log::Level;
+
+use super::arguments::{Results, integer, result, text};
+use crate::luau::{Stack, Value};
+use crate::number::general;
+use crate::reply::{push_reply, push_tagged};
+use crate::run::{Raise, Run, STARVED};
+
+/// Lines that one run writes to the log at most, and bytes of each.
+const LOG_LINES_MAX: usize = 100;
+const LOG_BYTES_MAX: usize = 1024;
+
+const NOT_ONE_STRING: &[u8] = b"ERR wrong number or type of arguments";
+
+pub(super) fn call(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let bytes = spell_out(stack)?;
+    run.go_on(stack, bytes)?;
+    let word = |place| if let Value::Text(word) = stack.at(place) { Some(word) } else { None };
+    let reply = run.host.call(&mut (1..).map_while(word), run.resp3);
+    let failed = reply.starts_with(b"-");
+    if push_reply(stack, reply).is_none() {
+        run.end = Some(STARVED.to_owned());
+        return Err(Raise::End);
+    }
+    if failed {
+        run.ask_host();
+        return Err(Raise::Last);
+    }
+    Ok(1)
+}
+
+pub(super) fn pcall(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    match call(stack, run) {
+        Err(Raise::Reply(text)) => push_refusal(stack, text),
+        Err(Raise::Last) => {}
+        other => return other,
+    }
+    Ok(1)
+}
+
+/// Makes strings of all arguments, and returns their bytes.
+fn spell_out(stack: &mut Stack) -> Result<usize, Raise> {
+    const NONE: &str = "Please specify at least one argument for this redis lib call";
+    const OTHER: &str = "Lua redis lib command arguments must be strings or integers";
+    if stack.top() == 0 {
+        return Err(Raise::Reply(NONE));
+    }
+    let mut bytes = 0;
+    for place in 1..=stack.top() {
+        match stack.at(place) {
+            Value::Text(word) => bytes += word.len(),
+            Value::Number(number) => {
+                stack.replace(place, Value::Text(general(number, 17).as_bytes()));
+            }
+            _ => return Err(Raise::Reply(OTHER)),
+        }
+    }
+    Ok(bytes)
+}
+
+pub(super) fn push_refusal(stack: &mut Stack, text: &str) {
+    push_tagged(stack, "err", Value::Text(format!("ERR {text}").as_bytes()));
+}
+
+/// A text of one word gets the code `ERR`.
+pub(super) fn error_reply(stack: &mut Stack, _: &mut Run<'_>) -> Results {
+    tagged(stack, "err", |text| {
+        let text = text.strip_prefix(b"-").unwrap_or(text);
+        if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
+    })
+}
+
+pub(super) fn status_reply(stack: &mut Stack, _: &mut Run<'_>) -> Results {
+    tagged(stack, "ok", <[u8]>::to_vec)
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "functions end with it")]
+fn tagged(stack: &mut Stack, tag: &str, make: fn(&[u8]) -> Vec<u8>) -> Results {
+    let (tag, text) = match (stack.top(), stack.at(1)) {
+        (1, Value::Text(text)) => (tag, make(text)),
+        _ => ("err", NOT_ONE_STRING.to_vec()),
+    };
+    push_tagged(stack, tag, Value::Text(&text));
+    Ok(1)
+}
+
+pub(super) fn sha1hex(stack: &mut Stack, _: &mut Run<'_>) -> Results {
+    if stack.top() != 1 {
+        return Err(Raise::Reply("wrong number of arguments"));
+    }
+    let digest = sha1_smol::Sha1::from(text(stack, 1).unwrap_or_default()).digest();
+    result(stack, Value::Text(digest.to_string().as_bytes()))
+}
+
+pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let level = match integer(stack, 1) {
+        _ if stack.top() < 2 => Err("redis.log() requires two arguments or more."),
+        Ok(level @ 0..4) => {
+            Ok([Level::Trace, Level::Debug, Level::Info, Level::Warn][level as usize])
+        }
+        Ok(_) => Err("Invalid debug level."),
+        Err(_) => Err("First argument must be a number (log level)."),
+    };
+    let level = level.map_err(Raise::Reply)?;
+    if log::log_enabled!(level) && run.lines_logged < LOG_LINES_MAX {
+        let mut line = Vec::new();
+        for word in (2..=stack.top()).filter_map(|place| text(stack, place).ok()) {
+            line.extend(b" ".iter().chain(&*word).take(LOG_BYTES_MAX - line.len()));
+        }
+        run.lines_logged += 1;
+        let last = if run.lines_logged == LOG_LINES_MAX { " (no more of this run)" } else { "" };
+        log::log!(level, "a script says{last}:{}", String::from_utf8_lossy(&line).escape_debug());
+    }
+    Ok(0)
+}
+
+pub(super) fn setresp(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    run.resp3 = match (stack.top(), integer(stack, 1)) {
+        (1, Ok(version @ (2 | 3))) => version == 3,
+        (1, _) => return Err(Raise::Reply("RESP version must be 2 or 3.")),
+        _ => return Err(Raise::Reply("redis.setresp() requires one argument.")),
+    };
+    Ok(0)
+}
+
+/// Changes nothing: every copy has all that is written.
+pub(super) fn set_repl(stack: &mut Stack, _: &mut Run<'_>) -> Results {
+    match (stack.top(), integer(stack, 1).unwrap_or(0)) {
+        (1, 0..4) => Ok(0),
+        (1, _) => Err(Raise::Reply(
+            "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+        )),
+        _ => Err(Raise::Reply("redis.set_repl() requires one argument.")),
+    }
+}
+
+/// The only user may do everything.
+pub(super) fn acl_check_cmd(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    spell_out(stack)?;
+    if !run.host.knows(&text(stack, 1)?) {
+        return Err(Raise::Reply("Invalid command passed to redis.acl_check_cmd()"));
+    }
+    result(stack, Value::Boolean(true))
+}

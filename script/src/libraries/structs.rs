@@ -1,0 +1,179 @@
+//! `struct`: values laid out as by a compiler of C, on a machine of 64 bits with low bytes first.
+
+use super::arguments::{RESULTS_MAX, Results, integer_or, number, require, result, text};
+use crate::luau::{Stack, Value};
+use crate::number::truncated;
+use crate::run::{Raise, Run};
+
+/// Bytes of an integer at most.
+const INTEGER_BYTES_MAX: usize = 32;
+
+pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let (mut format, mut out, mut place) = (Format::of(stack)?, Vec::new(), 1);
+    while let Some(Field { letter, start, bytes }) = format.next_field(out.len())? {
+        run.go_on(stack, out.len())?;
+        out.resize(start, 0);
+        place += usize::from(letter != b'x');
+        match letter {
+            b'x' => out.push(0),
+            b'c' | b's' => {
+                let text = text(stack, place)?;
+                require(text.len() >= bytes, place + 1, "string too short")?;
+                out.extend_from_slice(if bytes == 0 { &text } else { &text[..bytes] });
+                out.extend((letter == b's').then_some(0));
+            }
+            _ => {
+                out.extend(bits_of(letter, number(stack, place)?).to_le_bytes());
+                out.resize(start + bytes, 0);
+                if format.is_big_endian {
+                    out[start..].reverse();
+                }
+            }
+        }
+    }
+    result(stack, Value::Text(&out))
+}
+
+/// The values, and the position behind them.
+pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let (mut format, data) = (Format::of(stack)?, text(stack, 2)?.into_owned());
+    let position = integer_or(stack, 3, 1)?;
+    require(position > 0, 3, "offset must be 1 or greater")?;
+    let mut at = position as usize - 1;
+    stack.truncate(0);
+    while let Some(Field { letter, start, mut bytes }) = format.next_field(at)? {
+        run.go_on(stack, 0)?;
+        require(stack.top() < RESULTS_MAX, 1, "too many results")?;
+        if (letter, bytes) == (b'c', 0) {
+            bytes = truncated(stack.number(stack.top()).ok_or("format 'c0' needs a previous size")?)
+                as usize;
+            stack.truncate(stack.top() - 1);
+        }
+        require(start.saturating_add(bytes) <= data.len(), 2, "data string too short")?;
+        if letter == b's' {
+            bytes = data[start..]
+                .iter()
+                .position(|byte| *byte == 0)
+                .ok_or("unfinished string in data")?;
+        }
+        let field = &data[start..start + bytes];
+        match letter {
+            b'x' => {}
+            b'c' | b's' => stack.push(Value::Text(field)),
+            _ => stack.push(Value::Number(number_of(letter, field, format.is_big_endian))),
+        }
+        at = start + bytes + usize::from(letter == b's');
+    }
+    stack.push(Value::Number(at as f64 + 1.0));
+    Ok(stack.top())
+}
+
+pub(super) fn size(stack: &mut Stack, _: &mut Run<'_>) -> Results {
+    let (mut format, mut end) = (Format::of(stack)?, 0);
+    while let Some(Field { letter, start, bytes }) = format.next_field(end)? {
+        require(letter != b's', 1, "option 's' has no fixed size")?;
+        require((letter, bytes) != (b'c', 0), 1, "option 'c0' has no fixed size")?;
+        end = start + bytes;
+    }
+    result(stack, Value::Number(end as f64))
+}
+
+fn bits_of(letter: u8, number: f64) -> u64 {
+    match letter {
+        b'f' => (number as f32).to_bits().into(),
+        b'd' => number.to_bits(),
+        _ if number < 0.0 => truncated(number) as u64,
+        _ => number as u64,
+    }
+}
+
+fn number_of(letter: u8, field: &[u8], is_big_endian: bool) -> f64 {
+    let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
+    let bits =
+        if is_big_endian { field.iter().fold(0, append) } else { field.iter().rfold(0, append) };
+    let unused = 64 - 8 * field.len().clamp(1, 8);
+    match letter {
+        b'f' => f32::from_bits(bits as u32).into(),
+        b'd' => f64::from_bits(bits),
+        b'a'.. => ((bits << unused) as i64 >> unused) as f64,
+        _ => bits as f64,
+    }
+}
+
+/// What is left of a format, and what it has set.
+struct Format {
+    letters: std::iter::Peekable<std::vec::IntoIter<u8>>,
+    is_big_endian: bool,
+    alignment: usize,
+}
+
+struct Field {
+    letter: u8,
+    start: usize,
+    /// Zero for a string of any length.
+    bytes: usize,
+}
+
+impl Format {
+    fn of(stack: &Stack) -> Result<Self, Raise> {
+        let letters = text(stack, 1)?.into_owned().into_iter().peekable();
+        Ok(Self { letters, is_big_endian: false, alignment: 1 })
+    }
+
+    /// The field that follows so many bytes.
+    fn next_field(&mut self, behind: usize) -> Result<Option<Field>, Raise> {
+        while let Some(letter) = self.letters.next() {
+            let bytes = match letter {
+                b's' => 0,
+                b'b' | b'B' | b'x' => 1,
+                b'h' | b'H' => 2,
+                b'f' => 4,
+                b'l' | b'L' | b'T' | b'd' => 8,
+                b'i' | b'I' => self.count(4)?,
+                b'c' => return Ok(Some(Field { letter, start: behind, bytes: self.count(1)? })),
+                _ => {
+                    self.set(letter)?;
+                    continue;
+                }
+            };
+            if bytes > INTEGER_BYTES_MAX {
+                let why =
+                    format!("integral size {bytes} is larger than limit of {INTEGER_BYTES_MAX}");
+                return Err(Raise::Text(why));
+            }
+            let mask = bytes.clamp(1, self.alignment) - 1;
+            let start = behind + ((mask + 1 - (behind & mask)) & mask);
+            return Ok(Some(Field { letter, start, bytes }));
+        }
+        Ok(None)
+    }
+
+    fn set(&mut self, letter: u8) -> Result<(), Raise> {
+        match letter {
+            b' ' => {}
+            b'<' | b'>' => self.is_big_endian = letter == b'>',
+            b'!' => self.alignment = self.count(8)?,
+            _ => {
+                return Err(Raise::Argument(
+                    1,
+                    format!("invalid format option '{}'", char::from(letter)),
+                ));
+            }
+        }
+        if !self.alignment.is_power_of_two() {
+            return Err(Raise::Text(format!("alignment {} is not a power of 2", self.alignment)));
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, default: usize) -> Result<usize, Raise> {
+        let mut count = None;
+        while let Some(digit) = self.letters.next_if(u8::is_ascii_digit) {
+            count = Some(count.unwrap_or(0) * 10 + usize::from(digit - b'0'));
+            if count > Some(i32::MAX as usize) {
+                return Err("integral size overflow".into());
+            }
+        }
+        Ok(count.unwrap_or(default))
+    }
+}

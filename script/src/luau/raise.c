@@ -1,0 +1,36 @@
+/* An error of Luau is an exception of C++, and one that passes a frame of Rust ends a program that
+ * aborts on panics. So Luau calls these, they call Rust, and they raise once that has returned. */
+
+typedef struct lua_State lua_State;
+
+/* How `Control` in state.rs begins. */
+struct entries {
+    int (*call)(lua_State *);
+    int (*must_end)(lua_State *);
+};
+
+/* How Luau's own struct begins. */
+struct lua_Callbacks {
+    const struct entries *userdata;
+};
+
+struct lua_Callbacks *lua_callbacks(lua_State *);
+void lua_rawcheckstack(lua_State *, int);
+void lua_pushnil(lua_State *);
+void lua_error(lua_State *);
+
+int piccolo_call(lua_State *state) {
+    int results = lua_callbacks(state)->userdata->call(state);
+    if (results < 0) {
+        lua_error(state);
+    }
+    return results;
+}
+
+void piccolo_interrupt(lua_State *state, int collector) {
+    if (collector < 0 && lua_callbacks(state)->userdata->must_end(state)) {
+        lua_rawcheckstack(state, 1);
+        lua_pushnil(state);
+        lua_error(state);
+    }
+}

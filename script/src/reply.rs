@@ -1,0 +1,192 @@
+//! Replies of commands as values of Lua, and the value that a script returns as a reply.
+
+use std::ffi::CStr;
+
+use crate::luau::{MEMORY_BYTES_MAX, Stack, Value};
+use crate::number::{general, leading, truncated};
+use crate::run::{DEPTH_MAX, Raise, Run};
+
+/// Pushes a table with one field.
+pub(crate) fn push_tagged(stack: &mut Stack, tag: &str, value: Value<'_>) {
+    for part in [Value::Table, Value::Text(tag.as_bytes()), value] {
+        stack.push(part);
+    }
+    stack.put();
+}
+
+/// Pushes the first value of a reply, and returns what lies behind it; `None` if memory is short.
+pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [u8]> {
+    let end = reply.iter().position(|byte| *byte == b'\r')?;
+    let (line, mut rest) = (reply.get(1..end)?, reply.get(end + 2..)?);
+    let integer = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
+    match reply[0] {
+        b'+' => push_tagged(stack, "ok", Value::Text(line)),
+        b'-' => push_tagged(stack, "err", Value::Text(line)),
+        b',' => push_tagged(stack, "double", Value::Number(leading(line)?.0)),
+        b':' => stack.push(Value::Number(integer()? as f64)),
+        b'#' => stack.push(Value::Boolean(line == b"t")),
+        b'$' | b'*' if line == b"-1" => stack.push(Value::Boolean(false)),
+        b'$' => {
+            let (text, behind) = rest.split_at_checked(integer()? as usize)?;
+            stack.push(Value::Text(text));
+            rest = behind.get(2..)?;
+        }
+        b'*' => {
+            stack.push(Value::Table);
+            for number in 1..=integer()? {
+                stack.push(Value::Number(number as f64));
+                rest =
+                    push_reply(stack, rest).filter(|_| stack.memory_bytes() <= MEMORY_BYTES_MAX)?;
+                stack.put();
+            }
+        }
+        kind => {
+            debug_assert_eq!(kind, b'_', "no command that scripts may call answers so");
+            stack.push(Value::Nil);
+        }
+    }
+    Some(rest)
+}
+
+/// Appends a value of one line. It ends at a zero, as a string of C does.
+pub(crate) fn write_line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend(on_one_line(text).take_while(|byte| *byte != 0));
+    out.extend_from_slice(b"\r\n");
+}
+
+fn on_one_line(text: &[u8]) -> impl Iterator<Item = u8> {
+    text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte })
+}
+
+/// Fields that make a table something else than an array, in the order in which they count.
+const TAGS: [&CStr; 7] =
+    [c"err", c"ok", c"double", c"big_number", c"verbatim_string", c"map", c"set"];
+
+/// Writes what a script has returned.
+pub(crate) struct ReplyWriter<'a, 'r> {
+    pub(crate) run: &'a mut Run<'r>,
+    /// Of the client.
+    pub(crate) resp3: bool,
+    pub(crate) out: &'a mut Vec<u8>,
+}
+
+impl ReplyWriter<'_, '_> {
+    pub(crate) fn value(
+        &mut self,
+        stack: &mut Stack,
+        place: usize,
+        depth: usize,
+    ) -> Result<(), Raise> {
+        self.run.go_on(stack, self.out.len())?;
+        match stack.at(place) {
+            Value::Text(text) => self.counted(b'$', text),
+            Value::Number(number) => self.head(b':', truncated(number)),
+            Value::Boolean(is_so) if self.run.resp3 && self.resp3 => {
+                write_line(b'#', if is_so { b"t" } else { b"f" }, self.out);
+            }
+            Value::Boolean(is_so) if is_so || self.run.resp3 => self.head(b':', is_so.into()),
+            Value::Table if depth >= DEPTH_MAX => {
+                write_line(b'-', b"ERR reached lua stack limit", self.out);
+            }
+            Value::Table => {
+                let top = stack.top();
+                self.table(stack, place, depth + 1)?;
+                stack.truncate(top);
+            }
+            _ if self.resp3 => write_line(b'_', b"", self.out),
+            _ => self.head(b'$', -1),
+        }
+        Ok(())
+    }
+
+    fn table(&mut self, stack: &mut Stack, table: usize, depth: usize) -> Result<(), Raise> {
+        let top = stack.top();
+        for tag in TAGS {
+            let is_there = stack.push_field(table, tag) != Value::Nil;
+            if is_there && self.tagged(stack, tag.to_bytes(), depth)? {
+                return Ok(());
+            }
+            stack.truncate(top);
+        }
+        let mut items = 0;
+        while stack.push_item(table, items + 1) != Value::Nil {
+            self.run.go_on(stack, 0)?;
+            stack.truncate(top);
+            items += 1;
+        }
+        self.head(b'*', items as i64);
+        (1..=items).try_for_each(|number| {
+            stack.truncate(top);
+            stack.push_item(table, number);
+            self.value(stack, top + 1, depth)
+        })
+    }
+
+    /// Writes the last value as what its tag says. Returns false if it is of another type.
+    fn tagged(&mut self, stack: &mut Stack, tag: &[u8], depth: usize) -> Result<bool, Raise> {
+        match (tag, stack.last()) {
+            (b"err", Value::Text(text)) => {
+                let ends = text.iter().rev().take_while(|byte| b"\r\n".contains(byte)).count();
+                write_line(b'-', &text[..text.len() - ends], self.out);
+            }
+            (b"ok", Value::Text(text)) => write_line(b'+', text, self.out),
+            (b"double", Value::Number(number)) => self.digits(b',', general(number, 17).as_bytes()),
+            (b"big_number", Value::Text(text)) => self.digits(b'(', text),
+            (b"verbatim_string", Value::Table) => return Ok(self.verbatim(stack)),
+            (b"map" | b"set", Value::Table) => self.pairs(stack, tag == b"map", depth)?,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn pairs(&mut self, stack: &mut Stack, is_map: bool, depth: usize) -> Result<(), Raise> {
+        let (table, mut pairs, each) = (stack.top(), 0, 1 + usize::from(is_map));
+        stack.for_pairs(table, |stack, _| {
+            pairs += 1;
+            self.run.go_on(stack, 0)
+        })?;
+        match (self.resp3, is_map) {
+            (true, true) => self.head(b'%', pairs),
+            (true, false) => self.head(b'~', pairs),
+            (false, _) => self.head(b'*', pairs * each as i64),
+        }
+        stack.for_pairs(table, |stack, key| {
+            (key..key + each).try_for_each(|place| self.value(stack, place, depth))
+        })
+    }
+
+    fn verbatim(&mut self, stack: &mut Stack) -> bool {
+        let table = stack.top();
+        stack.push_field(table, c"format");
+        stack.push_field(table, c"string");
+        let (Value::Text(format), Value::Text(text)) = (stack.at(table + 1), stack.last()) else {
+            return false;
+        };
+        if self.resp3 {
+            self.counted(b'=', &[&[format, b"   "].concat()[..3], b":", text].concat());
+        } else {
+            self.counted(b'$', text);
+        }
+        true
+    }
+
+    /// A number of a kind that version 2 has only as a string.
+    fn digits(&mut self, kind: u8, text: &[u8]) {
+        if self.resp3 {
+            write_line(kind, text, self.out);
+        } else {
+            self.counted(b'$', &on_one_line(text).collect::<Vec<u8>>());
+        }
+    }
+
+    fn counted(&mut self, kind: u8, bytes: &[u8]) {
+        self.head(kind, bytes.len() as i64);
+        self.out.extend_from_slice(bytes);
+        self.out.extend_from_slice(b"\r\n");
+    }
+
+    fn head(&mut self, kind: u8, number: i64) {
+        write_line(kind, itoa::Buffer::new().format(number).as_bytes(), self.out);
+    }
+}

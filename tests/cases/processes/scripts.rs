@@ -1,0 +1,184 @@
+//! Scripts and databases on real nodes.
+
+use std::process::Command;
+use std::time::Duration;
+
+use piccolo_client::{Database, Options};
+
+use crate::harness::process::{folder, piccolo, run_well};
+use crate::harness::resp::command;
+use crate::harness::{Client, Cluster, Node, Reply, until};
+
+const LIMIT: Duration = Duration::from_secs(30);
+const TIME: &str = "ran longer than";
+const MEMORY: &str = "more than 64 MiB";
+/// Either, by how fast the machine is.
+const ENDED: &str = "Script ended";
+
+/// Each with what is said of it.
+const WILD: &[(&str, &str)] = &[
+    ("while true do end", TIME),
+    ("while true do pcall(function() while true do end end) end", TIME),
+    ("local function f() while 1 do xpcall(f, f) end end f()", TIME),
+    ("while 1 do coroutine.resume(coroutine.create(function() while 1 do end end)) end", TIME),
+    ("table.sort({1, 2}, function() while true do end end)", TIME),
+    ("return ('a'):rep(99):find(('a*'):rep(20) .. 'b')", TIME),
+    ("while true do redis.call('incr', KEYS[1]) end", "What it wrote stays"),
+    ("return ('a'):rep(2^22):find(('a'):rep(2^21) .. 'b', 1, true)", "pattern is too long"),
+    ("return ('x'):rep(2^29)", MEMORY),
+    ("while true do pcall(string.rep, 'x', 2^29) end", MEMORY),
+    ("local t = {} while true do t = {t} end", ENDED),
+    ("return cjson.decode('[' .. ('{},'):rep(2^22) .. '1]')", ENDED),
+    ("local t = {} for i = 1, 60 do t = {t, t} end return t", ENDED),
+    ("local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)", ENDED),
+    ("local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)", ENDED),
+    ("redis.call('setrange', 'k', 2^25 + 99, 'x') redis.call('set', '{k}2', 1)", "32 MiB"),
+    ("local t = {} for i = 1, 9 do t[i] = redis.call('getrange', 'k', i, -1) end", ENDED),
+    ("local function f() return 1 + f() end return f()", "stack overflow"),
+    ("return setmetatable({}, {__index = function(t, k) return t[k] end}).x", "stack overflow"),
+    ("local t = {} t[1] = t return cjson.encode(t)", "excessive nesting"),
+    ("cjson.decode_max_depth(1e9) return cjson.decode(('['):rep(1e6))", "too many nested"),
+    ("return cmsgpack.unpack(('\\145'):rep(1e6))", "stack overflow"),
+    ("return redis.call(unpack({}, 1, 999990))", "too many"),
+    ("return unpack({}, -2^31, 2^31 - 1)", "too many"),
+    ("error(setmetatable({}, {__tostring = error, __index = error}))", "unknown error"),
+    ("coroutine.yield()", "yield"),
+    ("\x1bLua\x06\0\x01", "Error compiling"),
+    ("return )(", "Error compiling"),
+];
+
+fn alone(case: &str, flags: &[&str]) -> Node {
+    let mut node = Node::new("a", &folder(case))
+        .flags(["--create", "--shards", "2"])
+        .flags(flags.iter().copied());
+    node.start();
+    node.wait_ready();
+    node
+}
+
+fn selected(node: &Node, database: &str) -> Client {
+    let mut client = node.connect();
+    assert_eq!(client.call(&["SELECT", database]), Reply::ok());
+    client
+}
+
+#[test]
+fn wild_scripts_are_ended_and_told_why() {
+    let node = alone("scripts-wild", &["--script-time-max", "500"]);
+    let mut client = node.connect();
+    let long = [
+        "(",
+        "{",
+        "not ",
+        "1+",
+        "a.",
+        "'x'..",
+        "f()",
+        "function() return ",
+        "                    ",
+    ];
+    let long = long.map(|part| format!("return {}x", part.repeat(55_000)));
+    let long = long.iter().map(|text| (text.as_str(), "Error compiling"));
+    for (script, why) in WILD.iter().copied().chain(long) {
+        let reply = client.call(&["EVAL", script, "1", "k"]);
+        let is_told =
+            |text: &str| text.contains(why) || text.contains(TIME) && why.contains("stack");
+        assert!(reply.error().is_some_and(is_told), "{script:.80}: {reply:?}");
+        assert_eq!(
+            client.call(&["EVAL", "return #('x'):rep(2^24)", "1", "k"]),
+            Reply::Integer(1 << 24)
+        );
+    }
+    assert!(node.running().resident_bytes_peak() < 600 << 20);
+}
+
+#[test]
+fn script_kill_at_another_shard_ends_a_script_that_has_not_written() {
+    let node = alone("scripts-kill", &["--script-time-max", "60000"]);
+    let (mut runner, mut killer) = (selected(&node, "0"), selected(&node, "0"));
+    runner.send(&command(&["EVAL", "while true do end", "0"])).unwrap();
+    until(LIMIT, "it is killed", || {
+        killer.call(&["SCRIPT", "KILL"]).error().map_or(Ok(()), |text| Err(text.to_owned()))
+    });
+    assert!(runner.receive().unwrap().text().contains("killed by user"));
+}
+
+#[test]
+fn a_wild_script_costs_no_slot_and_texts_outlive_the_node_that_was_told() {
+    let mut cluster = Cluster::start("scripts-cluster", 3, &[]);
+    let leaders = cluster.settle();
+    let mut client = selected(&cluster.nodes[0], "16");
+    let mut native =
+        piccolo_client::Client::connect(&[cluster.nodes[1].client.to_string()], Options::default())
+            .unwrap();
+    native.select(Database::new(16).unwrap());
+    let before = native.set(b"count", b"0").unwrap();
+    assert!(client.call(&["EVAL", "while true do end", "0"]).text().contains(TIME));
+    // Another leader meanwhile would have begun another term.
+    assert_eq!(native.set(b"count", b"0"), Ok(before + 1));
+    assert!(cluster.nodes.iter().all(|node| node.admin.leaders().as_ref() == Ok(&leaders)));
+    assert_eq!(native.scan(0, 10, b"").unwrap().keys, [b"count"]);
+    for node in &cluster.nodes {
+        until(LIMIT, "status shows the database", || {
+            let said = run_well(Command::new(piccolo()).args([
+                "status",
+                "--admin",
+                &node.admin.0.to_string(),
+            ]));
+            let is_it = |line: &str| line.split_whitespace().take(3).eq(["16", &leaders[512], "1"]);
+            said.lines().any(is_it).then_some(()).ok_or(said)
+        });
+    }
+
+    let load = |by| {
+        client
+            .call(&["SCRIPT", "LOAD", &format!("return redis.call('incr', 'count') -- {by}")])
+            .text()
+    };
+    let names: Vec<String> = (0..20).map(load).collect();
+    cluster.nodes[0].kill();
+    let mut client = selected(&cluster.nodes[1], "16");
+    assert_eq!(client.call(&["GET", "count"]), Reply::bulk(b"0"));
+    let calls: Vec<_> = names.iter().map(|name| ["EVALSHA", name, "0"]).collect();
+    assert_eq!(client.call_all(&calls), (1..=20).map(Reply::Integer).collect::<Vec<_>>());
+    assert_eq!(cluster.nodes[2].connect().call(&["SCRIPT", "FLUSH"]), Reply::ok());
+    assert!(client.call(&calls[0]).text().starts_with("NOSCRIPT"));
+}
+
+#[test]
+fn databases_and_texts_are_in_the_log_and_in_its_backup() {
+    let case = folder("scripts-data");
+    let [data, copy] = ["data", "copy"].map(|name| case.join(name).display().to_string());
+    let mut node = alone("scripts-log", &["--data-dir", &data]);
+    let name = node.connect().call(&["SCRIPT", "LOAD", "return redis.call('get', KEYS[1])"]).text();
+    for database in ["0", "1", "2", "31"] {
+        selected(&node, database).call(&["SET", "k", database]);
+    }
+    selected(&node, "1").call(&["MOVE", "k", "3"]);
+    selected(&node, "2").call(&["FLUSHDB"]);
+    node.stop();
+    run_well(Command::new(piccolo()).args(["backup", &copy, "--data-dir", &data]));
+    for directory in [data, copy] {
+        let node = alone("scripts-log", &["--data-dir", &directory]);
+        let read = |database| selected(&node, database).call(&["EVALSHA", &name, "1", "k"]).text();
+        assert_eq!(["0", "1", "2", "3", "31"].map(read), ["0", "Null", "Null", "1", "31"]);
+    }
+}
+
+#[test]
+fn a_whole_database_may_fill_its_node_and_is_never_evicted() {
+    for policy in ["noeviction", "allkeys-lru"] {
+        let node = alone("scripts-full", &["--max-memory", "16m", "--evict", policy]);
+        let (mut whole, mut cache, value) =
+            (selected(&node, "16"), selected(&node, "1"), "v".repeat(16_000));
+        let mut taken = 0;
+        for key in (0..1500).map(|key: u32| key.to_string()) {
+            taken += i64::from(whole.call(&["SET", &key, &value]) == Reply::ok());
+            if policy != "noeviction" {
+                cache.call(&["SET", &key, &value]);
+            }
+        }
+        assert!((900..1060).contains(&taken), "{policy}: {taken} values of 16 kB");
+        assert_eq!(whole.call(&["DBSIZE"]), Reply::Integer(taken));
+    }
+}

@@ -1,0 +1,221 @@
+//! A database that lies whole in one slot: transactions over any of its keys, and its size.
+
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{Slot, Version};
+use piccolo_tests::client::Op;
+use piccolo_tests::cluster::Begin;
+use piccolo_tests::for_seeds;
+use piccolo_tests::linearizable::{self, Action, Answer, Call};
+use piccolo_tests::reply::{Value, command};
+use piccolo_tests::world::{World, begin_all};
+
+use crate::SECOND;
+
+/// Keys of three slots in a database that is spread. Each write gives all the same number, so that
+/// together they are one register.
+const KEYS: [&str; 3] = ["a", "b", "c"];
+const INCREMENT: &str =
+    "EVAL redis.call('incr','a')redis.call('incr','b')return(redis.call('incr','c')) 0";
+
+fn slot() -> Slot {
+    Database::whole().find_map(Database::slot).expect("there are whole ones")
+}
+
+fn three(seed: u64) -> World {
+    let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+    begin_all(&mut world, 3);
+    world.settle(60 * SECOND);
+    world.checkers.slow = true;
+    world
+}
+
+/// Has a client send commands, which are parted by `;`. Returns how many.
+fn send(world: &mut World, client: usize, lines: &str) -> usize {
+    for line in lines.split(';') {
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        world.clients[client].script.push_back((command(&words), Op::Heard));
+    }
+    world.stir(client, 0);
+    lines.split(';').count()
+}
+
+/// The reply to the last of these commands at a host; none may be an error.
+fn ask(world: &mut World, host: usize, lines: &str) -> Value {
+    let client = world.add_reader(host);
+    let replies = send(world, client, lines);
+    world.run_until("all is answered", 20 * SECOND, |world| {
+        world.clients[client].heard.len() == replies
+    });
+    let heard = &mut world.clients[client].heard;
+    assert!(!heard.iter().any(|reply| matches!(reply, Value::Error(_))), "{heard:?}");
+    heard.remove(replies - 1)
+}
+
+/// A client that watches one key, reads all, and writes all.
+struct Teller {
+    client: usize,
+    call: Call,
+    replies: usize,
+}
+
+impl Teller {
+    fn begin(world: &mut World, client: usize, action: Action) -> Self {
+        let lines = match action {
+            Action::Get => {
+                format!("SELECT 16;UNWATCH;WATCH {};MGET a b c", KEYS[world.time.below(3)])
+            }
+            Action::Swap(_, new) => {
+                format!("MULTI;MSET a {new} d {new};RENAME d b;SET c {new};EXEC")
+            }
+            _ => INCREMENT.to_owned(),
+        };
+        let call = Call { line: None, action, invoked: world.time.now.0, answered: None };
+        Self { client, call, replies: send(world, client, &lines) }
+    }
+
+    fn connect(world: &mut World) -> Self {
+        let client = world.add_reader(0);
+        world.clients[client].homes = vec![0, 1, 2];
+        Self::begin(world, client, Action::Get)
+    }
+
+    /// Notes its call once that has ended, and begins the next.
+    fn go_on(&mut self, world: &mut World, calls: &mut Vec<Call>) {
+        let client = &mut world.clients[self.client];
+        if !client.lost.is_empty() {
+            client.script.clear();
+            calls.push(self.call);
+            *self = Self::connect(world);
+        } else if client.heard.len() == self.replies {
+            let heard = std::mem::take(&mut client.heard);
+            let answer = answer_of(&heard);
+            if answer.is_some()
+                || matches!(heard.last(), Some(Value::Error(text)) if text.starts_with("UNKNOWN"))
+            {
+                calls.push(Call { answered: answer.map(|it| (world.time.now.0, it)), ..self.call });
+            }
+            let action = match (self.call.action, answer) {
+                (Action::Get, Some(Answer::Number(old))) if world.time.chance(0.8) => {
+                    Action::Swap(old, calls.len() as i64 * 10_000)
+                }
+                (Action::Get, Some(_)) => Action::Increment,
+                _ => Action::Get,
+            };
+            *self = Self::begin(world, self.client, action);
+        }
+    }
+}
+
+/// None for an error, and for a transaction that was called off: that must have had no effect.
+fn answer_of(heard: &[Value]) -> Option<Answer> {
+    match heard.last()? {
+        _ if heard.iter().any(|reply| matches!(reply, Value::Error(_))) => None,
+        Value::Integer(number) => Some(Answer::Number(*number)),
+        Value::Array(Some(all)) => {
+            assert!(all.iter().all(|one| *one == all[0]), "half a write: {all:?}");
+            Some(match &all[0] {
+                Value::Bulk(Some(digits)) => {
+                    Answer::Number(String::from_utf8_lossy(digits).parse().expect("a number"))
+                }
+                Value::Bulk(None) => Answer::Nothing,
+                _ => Answer::Done,
+            })
+        }
+        _ => None,
+    }
+}
+
+#[test]
+fn transactions_over_any_keys_are_linearizable_through_crashes() {
+    for_seeds("transactions_over_any_keys_are_linearizable_through_crashes", 0..4, |seed| {
+        let (mut world, mut calls) = (three(seed), Vec::new());
+        let mut tellers = [(); 4].map(|()| Teller::connect(&mut world));
+        let mut run = |world: &mut World, steps: usize, micros: u64| {
+            for _ in 0..steps {
+                let span = world.time.micros(1..=micros);
+                world.run(span);
+                tellers[world.time.below(4)].go_on(world, &mut calls);
+            }
+        };
+        for _ in 0..3 {
+            run(&mut world, 500, 300);
+            let leader = world.server_of(slot()).expect("it is settled");
+            world.kill(leader);
+            run(&mut world, 600, 10_000);
+            world.start(leader, &Begin::Join(world.running()));
+            run(&mut world, 1000, 10_000);
+            world.settle(60 * SECOND);
+        }
+        calls.extend(tellers.map(|teller| teller.call));
+        calls.sort_by_key(|call| call.invoked);
+        let done = calls.iter().filter(|call| matches!(call.answered, Some((_, Answer::Done))));
+        assert!(done.count() > 100, "too few transactions to tell");
+        if let Err(fault) = linearizable::check(&calls) {
+            panic!("{fault:?}\n{}", linearizable::story(&calls, &fault));
+        }
+    });
+}
+
+/// Sets every so many-th key from `first` to `last` of database 16, and some keys of its slot in
+/// the first two.
+fn write(world: &mut World, host: usize, [first, last, step]: [usize; 3]) {
+    let tag = (0..u32::MAX).find(|tag| Database::FIRST.home(tag.to_string().as_bytes()) == slot());
+    let (tag, now) = (tag.expect("some tag fits"), world.time.now.0);
+    let script = format!(
+        "EVAL for\ti={first},{last},ARGV[1]+0\tdo\tredis.call('set',KEYS[1]..i,{now})end 1"
+    );
+    let beside = format!("{script} {{{tag}}} 499");
+    ask(world, host, &format!("{beside};SELECT 1;{beside};SELECT 16;{script} k {step}"));
+}
+
+/// Starts a host anew, and runs until the leader has sent it a part of the slot.
+fn begin_snapshot(world: &mut World, leader: usize, learner: usize) {
+    world.kill(learner);
+    world.run(2 * SECOND);
+    world.start(learner, &Begin::Join(vec![leader]));
+    let (before, until) = (world.network.carried(leader, learner), world.time.now + 60 * SECOND);
+    while world.network.carried(leader, learner) < before + (1 << 20)
+        || world.life(learner).probe(slot()).is_none()
+    {
+        assert!(world.time.now < until, "{}", world.describe());
+        world.run(Duration::from_millis(1));
+    }
+    assert_eq!(world.life(learner).probe(slot()).map(|probe| probe.last), Some(Version::ZERO));
+}
+
+#[test]
+fn a_slot_of_100_000_keys_arrives_whole_through_a_crash_and_a_pause() {
+    for_seeds("a_slot_of_100_000_keys_arrives_whole_through_a_crash_and_a_pause", 0..1, |seed| {
+        let mut world = three(seed);
+        let leader = world.server_of(slot()).expect("it is settled");
+        let learner = (leader + 1) % 3;
+        for first in (0..100_000).step_by(10_000) {
+            write(&mut world, leader, [first, first + 9999, 1]);
+        }
+        world.network.weather.window_bytes = 64 << 10;
+        begin_snapshot(&mut world, leader, learner);
+        begin_snapshot(&mut world, leader, learner);
+        world.pause(learner, SECOND / 2);
+        write(&mut world, leader, [0, 99_999, 97]);
+        world.settle(60 * SECOND);
+
+        // What a follower misses while it is away is far more than a small slot keeps for it.
+        let before = world.network.carried(leader, learner);
+        world.pause(learner, 3 * SECOND);
+        world.run(3 * SECOND / 2);
+        write(&mut world, leader, [0, 99_999, 41]);
+        world.run(3 * SECOND);
+        world.settle(60 * SECOND);
+        assert!(
+            Slot::COUNT > 256 || world.network.carried(leader, learner) - before < 2 << 20,
+            "it was sent again"
+        );
+
+        let held = [0, 1, 2].map(|host| world.life(host).contents(slot()));
+        assert_eq!(held, [held[0]; 3]);
+        world.kill(leader);
+        assert_eq!(ask(&mut world, learner, "SELECT 16;DBSIZE"), Value::Integer(100_000));
+    });
+}

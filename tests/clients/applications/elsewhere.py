@@ -1,0 +1,30 @@
+"""A plugin of pytest that sends suites to the port in APPLICATIONS_PORT, and nowhere else."""
+
+import os
+import socket
+
+import pytest
+import redis
+
+PORT = int(os.environ["APPLICATIONS_PORT"])
+# Where the suites expect their servers.
+WRITTEN_PORTS = (6379, 7379)
+
+plain_connect = socket.socket.connect
+
+
+def connect(self, address):
+    if self.family != socket.AF_INET or address[1] not in WRITTEN_PORTS:
+        raise ConnectionRefusedError(f"no server of this run is at {address}")
+    return plain_connect(self, ("127.0.0.1", PORT))
+
+
+socket.socket.connect = connect
+
+
+@pytest.fixture
+def redis_basic():
+    """The server of limits, whose own fixture starts a container."""
+    with redis.Redis() as client:
+        client.flushall()
+        yield client
