@@ -15,5 +15,6 @@ pub mod clock;
 pub mod config;
 pub mod front;
 pub mod http;
+pub mod key;
 pub mod resp;
 pub mod upstream;

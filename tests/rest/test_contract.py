@@ -12,10 +12,13 @@ import nodes
 from gateway import IS_FULL, MIB, PATIENCE, Gateway, cluster, op
 
 KEY = "/v1/kv/{key}"
+KEY_IN_DATABASE = "/v1/db/{database}/kv/{key}"
 METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"]
 BODIES = {
     ("PUT", KEY): "1",
     ("POST", KEY): "1",
+    ("PUT", KEY_IN_DATABASE): "1",
+    ("POST", KEY_IN_DATABASE): "1",
     ("POST", "/v1/batch"): {"ops": [op("incr", "n"), op("get", "n"), op("get", "none")]},
     ("POST", "/v1/bulk"): {"key": "imported", "value": "v"},
     ("POST", "/"): ["PING"],
@@ -46,9 +49,9 @@ class Contract:
         self.unseen = {(*at, status) for at, all_ in self.responses.items() for status in all_}
 
     def ask(self, rest, method, path, key="k", query=None, **more):
-        query = query or ("op=append" if (method, path) == ("POST", KEY) else "")
+        query = query or ("op=append" if method == "POST" and "{key}" in path else "")
         more.setdefault("body", BODIES.get((method, path)))
-        answer = rest.ask(method, f"{path.format(key=key)}?{query}", **more)
+        answer = rest.ask(method, f"{path.format(key=key, database=0)}?{query}", **more)
         response = self.responses[method, path].get(str(answer.status))
         assert response, f"{method} {path} is not described with {answer}"
         self.check(response, answer)
@@ -74,22 +77,22 @@ class Contract:
             jsonschema_rs.validate(schema, answer.json)
 
 
-def walk_keys(contract, rest):
+def walk_keys(contract, rest, path):
     tag = rest.put("long", "v" * (MIB + 1))
     for method in ("GET", "HEAD"):
-        contract.ask(rest, method, KEY, "none")
-        contract.ask(rest, method, KEY, "long", Accept="application/json")
-        contract.ask(rest, method, KEY, "long", If_None_Match=tag)
+        contract.ask(rest, method, path, "none")
+        contract.ask(rest, method, path, "long", Accept="application/json")
+        contract.ask(rest, method, path, "long", If_None_Match=tag)
         for span in ("", "bytes=0-0", "bytes=-0"):
-            contract.ask(rest, method, KEY, "long", Range=span)
+            contract.ask(rest, method, path, "long", Range=span)
     for method in ("PUT", "PUT", "DELETE", "DELETE"):
-        contract.ask(rest, method, KEY, "brief")
-    contract.ask(rest, "PUT", KEY, body=iter([b"v" * (MIB + 1)]))
+        contract.ask(rest, method, path, "brief")
+    contract.ask(rest, "PUT", path, body=iter([b"v" * (MIB + 1)]))
     rest.put("k?ttl=1h", "text", Content_Type="a/b", Content_Encoding="br")
     contract.ask_all(rest, If_Match='"other"')
-    contract.ask(rest, "POST", KEY, query="op=persist", body="", If_Match=f'"{1:016}"')
+    contract.ask(rest, "POST", path, query="op=persist", body="", If_Match=f'"{1:016}"')
     for key, name in [("k", "incr"), ("k", "getdel"), ("k", "getdel"), ("long", "getdel")]:
-        contract.ask(rest, "POST", KEY, key, f"op={name}", body="")
+        contract.ask(rest, "POST", path, key, f"op={name}", body="")
 
 
 def walk_bad_requests(contract, rest):
@@ -104,7 +107,7 @@ def walk_bad_requests(contract, rest):
     for path in contract.api["paths"]:
         allowed = {method for method in METHODS if (method, path) in contract.responses}
         for method in set(METHODS) - allowed:
-            answer = rest.ask(method, path.format(key="k"))
+            answer = rest.ask(method, path.format(key="k", database=0))
             assert (answer.status, set(answer.headers["Allow"].split(", "))) == (405, allowed)
 
 
@@ -157,7 +160,8 @@ def test_every_path_and_status_is_as_described():
         contract = Contract(rest)
         print(f"\n{len(contract.unseen)} statuses of {len(contract.responses)} operations")
         contract.ask_all(rest)
-        walk_keys(contract, rest)
+        for path in (KEY, KEY_IN_DATABASE):
+            walk_keys(contract, rest, path)
         walk_bad_requests(contract, rest)
         walk_limits(contract, node)
         walk_troubled_nodes(contract, node)

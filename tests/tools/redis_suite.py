@@ -56,6 +56,11 @@ DIFFERENCES = {
     "Always 0: nothing is recorded": "LATENCY RESET",
     "memory that is freed later": "FLUSHDB ASYNC can reclaim|lazy free a stream",
     "`FUNCTION`, `FCALL` and the debugger": "COMMAND LIST FILTERBY ACLCAT - list all",
+    "counts neither the commands inside": "Consistent eval error|LUA redis.error_reply API",
+    # An empty node is not full. The second test finds what the first has written.
+    "`--max-memory` counts entries alone": "Script - disallow write on OOM|.*metatable that call",
+    "which takes some 400 KiB": "EVAL does not leak in the Lua stack",
+    "uses no key runs even if memory is full": "allow-oom shebang flag|reject script do not cause",
     "ZUNIONSTORE": "COMMAND GETKEYS MORE THAN 256 KEYS",
     "SRANDMEMBER": "raw protocol response$",
     "`qbuf` is what waits": "query buffer resized correctly",
@@ -102,7 +107,7 @@ def run(args, tree, unit):
 def excuse(test, refusals):
     """What the guide says of why this test fails, if anything."""
     for refusal in refusals:
-        unknown = re.match(r"ERR unknown command '(.*?)'", refusal)
+        unknown = re.match(r"ERR (?:unknown command|Unknown .* from script:) '(.*?)'", refusal)
         if unknown and unknown[1].upper() in ABSENT:
             return f"no {unknown[1].upper()}"
         for words, pattern in REFUSALS.items():

@@ -86,10 +86,10 @@ impl Service {
         let (entry, value) = match (answer?, &operation.action) {
             (Answer::Entry(entry), &Action::GetDelete(condition)) => {
                 let fits = |entry: &Entry, value: &[u8]| results.make_room(key, entry, value);
-                Box::pin(self.take(key, entry, condition, fits)).await?
+                Box::pin(self.take(operation.target(), entry, condition, fits)).await?
             }
             (Answer::Entry(entry), _) => {
-                let (entry, value) = self.with_value(key, entry).await?;
+                let (entry, value) = self.with_value(operation.target(), entry).await?;
                 results.make_room(key, &entry, &value)?;
                 (entry, value)
             }

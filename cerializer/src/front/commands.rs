@@ -10,6 +10,7 @@ use crate::http::problem::{Kind, Problem};
 use crate::http::query;
 use crate::http::reply::{Reply, whole};
 use crate::http::upstash::{Call, Shape};
+use crate::key::Key;
 use crate::resp::Commands;
 use crate::upstream::answer::Failure;
 
@@ -24,7 +25,7 @@ impl Service {
         let body = self.document(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
         let call = Call::of(shape, request.headers(), &body)?;
         let mut share = self.budget.share();
-        let replies = self.execute(&call.key, &call.commands, &mut share).await?;
+        let replies = self.execute(Key::in_first(&call.key), &call.commands, &mut share).await?;
         let (status, text) = call.answer(&replies);
         share.cover(text.len()).map_err(|_| no_room())?;
         Ok(whole(status, "application/json", share.holding(text)))
@@ -33,7 +34,7 @@ impl Service {
     /// The replies to `commands`, which are sent once, if possible to the owner of `key`.
     pub(super) async fn execute(
         &self,
-        key: &[u8],
+        key: Key<'_>,
         commands: &Commands,
         share: &mut Share<'_>,
     ) -> Result<Vec<u8>, Problem> {

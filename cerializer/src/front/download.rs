@@ -15,6 +15,7 @@ use super::body::{no_answer, refused};
 use super::service::Service;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::Pieces;
+use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry, Failure};
 use crate::upstream::node::Node;
 use crate::upstream::stream::Stream;
@@ -33,7 +34,7 @@ pub(super) struct Download {
 
 impl Service {
     /// The entry of `key`, which may be another by now than the one that was found too long.
-    pub(super) async fn download(&self, key: &[u8]) -> Result<(Entry, Download), Problem> {
+    pub(super) async fn download(&self, key: Key<'_>) -> Result<(Entry, Download), Problem> {
         let failed = |failure: Failure| {
             self.cluster.note(&failure);
             no_answer(&failure, false)

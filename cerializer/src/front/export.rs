@@ -19,6 +19,7 @@ use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Body, Pieces, Reply, whole};
 use crate::http::{base64, envelope, query};
+use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
 
 /// Keys that a node is asked for at once.
@@ -85,7 +86,7 @@ impl Export {
 
     async fn page(&self, cursor: u64) -> Result<Page, Problem> {
         let scan = Scan { cursor, count: PAGE_KEYS, prefix: &self.prefix, pattern: b"" };
-        match self.service.cluster.call(b"", Op::Scan(scan)).await {
+        match self.service.cluster.call(Key::NONE, Op::Scan(scan)).await {
             Ok(Answer::Page { cursor, keys }) => Ok((keys, cursor)),
             Ok(other) => Err(refused(other)),
             Err(failure) => Err(no_answer(&failure, false)),
@@ -93,7 +94,7 @@ impl Export {
     }
 
     async fn write_keys(&mut self, keys: Vec<Vec<u8>>) -> Result<(), Problem> {
-        let read = |key: Vec<u8>| Operation { key: key.into(), action: Action::Get };
+        let read = |key: Vec<u8>| Operation::in_first(key.into(), Action::Get);
         let reads: Vec<_> = keys.into_iter().map(read).collect();
         let mut done = 0;
         while done < reads.len() {
@@ -126,7 +127,7 @@ impl Export {
 
     /// Above 1 MiB in base64 whatever it holds: whether a value is text shows only at its end.
     async fn write_long(&mut self, key: &[u8]) -> Result<(), Problem> {
-        let (entry, mut download) = match self.service.download(key).await {
+        let (entry, mut download) = match self.service.download(Key::in_first(key)).await {
             Err(problem) if problem.kind == Kind::NoSuchKey => return Ok(()),
             other => other?,
         };

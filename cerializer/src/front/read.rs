@@ -15,12 +15,13 @@ use crate::http::problem::{Kind, Problem};
 use crate::http::range::Wanted;
 use crate::http::reply::{Body, Reply};
 use crate::http::{accept, envelope, query, route};
+use crate::key::{Key, OwnedKey};
 use crate::resp::{self, Commands, Token};
 use crate::upstream::answer::{Answer, Entry};
 
 /// What a request reads.
 struct Reading {
-    key: Bytes,
+    key: OwnedKey,
     conditions: Conditions,
     json: bool,
     range: Option<Wanted>,
@@ -71,7 +72,7 @@ impl Service {
         // How long JSON is shows once it is written.
         let length_alone = request.method() == Method::HEAD && !asked.json;
         let kind = if length_alone { GetKind::Head } else { GetKind::UpTo(SMALL_BYTES_MAX as u32) };
-        let mut entry = self.entry(&asked.key, kind).await?;
+        let mut entry = self.entry(asked.key.borrowed(), kind).await?;
         let representation = match asked.representation(&entry)? {
             Ok(representation) => representation,
             Err(reply) => return Ok(reply),
@@ -84,7 +85,8 @@ impl Service {
                 Ok(representation.partial(&entry, &part, Body::whole(bytes)))
             }
             (None, Some(part))
-                if let Some(bytes) = Box::pin(self.cut(&asked.key, &entry, &part)).await =>
+                if let Some(bytes) =
+                    Box::pin(self.cut(asked.key.borrowed(), &entry, &part)).await =>
             {
                 Ok(representation.partial(&entry, &part, Body::whole(bytes)))
             }
@@ -93,7 +95,7 @@ impl Service {
     }
 
     /// What is stored under `key`.
-    pub(super) async fn entry(&self, key: &[u8], kind: GetKind) -> Result<Entry, Problem> {
+    pub(super) async fn entry(&self, key: Key<'_>, kind: GetKind) -> Result<Entry, Problem> {
         match self.cluster.call(key, Op::Get(kind)).await {
             Ok(Answer::Entry(entry)) => Ok(entry),
             Ok(other) => Err(refused(other)),
@@ -103,23 +105,28 @@ impl Service {
 
     /// A short part of a long value, cut out by the node so that the rest need not travel. GETRANGE
     /// tells no version: it has read that of `entry` if that is still there afterwards.
-    async fn cut(&self, key: &[u8], entry: &Entry, part: &Range<u64>) -> Option<Bytes> {
+    async fn cut(&self, key: Key<'_>, entry: &Entry, part: &Range<u64>) -> Option<Bytes> {
         if part.end - part.start > WHOLE_BYTES_MAX {
             return None;
         }
         let (first, last) = (part.start.to_string(), (part.end - 1).to_string());
-        let command = Commands::of(&[b"GETRANGE", key, first.as_bytes(), last.as_bytes()]);
+        let mut commands = Commands::of(&["SELECT", &key.database.to_string()]);
+        commands.push(&[b"GETRANGE", key.name, first.as_bytes(), last.as_bytes()]);
+        commands.push(&["SELECT", "0"]);
         let mut share = self.budget.share();
-        let reply = self.execute(key, &command, &mut share).await.ok()?;
+        let reply = self.execute(key, &commands, &mut share).await.ok()?;
         let reply = share.holding(reply);
-        let Token::Bulk(bytes) = resp::tokens(&reply).next()? else { return None };
+        let mut tokens = resp::tokens(&reply);
+        let (Token::Status(_), Token::Bulk(bytes)) = (tokens.next()?, tokens.next()?) else {
+            return None;
+        };
         let after = self.entry(key, GetKind::Head).await.ok()?;
         (after.version == entry.version).then(|| reply.slice_ref(bytes))
     }
 
     /// A value that was too long to come with others.
     async fn read_long(&self, asked: &Reading) -> Result<Reply, Problem> {
-        let (entry, mut download) = self.download(&asked.key).await?;
+        let (entry, mut download) = self.download(asked.key.borrowed()).await?;
         let representation = match asked.representation(&entry)? {
             Ok(representation) => representation,
             Err(reply) => return Ok(reply),
@@ -150,12 +157,12 @@ impl Service {
             return Ok(representation.reply(meta, Body::whole(value)));
         }
         let permit = match permit {
-            None if envelope::bytes_max(&asked.key, &value, meta) as u64 > SMALL_BYTES_MAX => {
+            None if envelope::bytes_max(&asked.key.name, &value, meta) as u64 > SMALL_BYTES_MAX => {
                 Some(self.room().await?)
             }
             permit => permit,
         };
-        let text = representation.json(&asked.key, entry, &value);
+        let text = representation.json(&asked.key.name, entry, &value);
         let text = match permit {
             Some(permit) => held(text, permit),
             None => Bytes::from(text),

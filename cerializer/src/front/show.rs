@@ -13,6 +13,7 @@ use crate::http::envelope::{Text, json};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query::{self, BadQuery};
 use crate::http::reply::{Reply, whole};
+use crate::key::Key;
 use crate::upstream::answer::Answer;
 
 /// Keys of a page unless more or fewer are asked for, and at most.
@@ -62,7 +63,7 @@ impl Service {
             let left = limit.saturating_sub(found.len() as u64).max(1);
             let count = (((PAGE_BYTES - bytes) / longest) as u64).clamp(1, left) as u32;
             let scan = Scan { cursor, count, prefix: &prefix, pattern: b"" };
-            match self.cluster.call(b"", Op::Scan(scan)).await {
+            match self.cluster.call(Key::NONE, Op::Scan(scan)).await {
                 Ok(Answer::Page { cursor: next, keys }) => {
                     cursor = next;
                     bytes += keys.iter().map(Vec::len).sum::<usize>();

@@ -13,6 +13,7 @@ use super::service::Service;
 use super::write::Source;
 use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
+use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
 
 /// Bytes that weigh as much as one request: a connection holds 4096 requests, or 16 MiB.
@@ -35,7 +36,7 @@ impl Service {
             Ok(room) => room,
             Err(busy) => return vec![Err(busy); wave.len()],
         };
-        let calls: Vec<_> = wave.iter().map(|one| (&*one.key, op(&one.action))).collect();
+        let calls: Vec<_> = wave.iter().map(|one| (one.target(), op(&one.action))).collect();
         let answers = self.cluster.call_all(&calls).await.into_iter().zip(&calls);
         let judged = answers.map(|(answer, (_, op))| match (answer, op) {
             // It is the sum that is too large, not the request.
@@ -67,7 +68,7 @@ impl Service {
 
     /// A write with a value that is long, or too long.
     async fn alone(&self, operation: &Operation<'_>) -> Result<Answer, Problem> {
-        let (key, bytes) = (&operation.key, operation.value_bytes() as u64);
+        let (key, bytes) = (operation.target(), operation.value_bytes() as u64);
         let (from, put, condition) = match &operation.action {
             Action::Put(value, put, condition) => {
                 (Source::Memory(Bytes::copy_from_slice(value)), put, condition)
@@ -87,7 +88,7 @@ impl Service {
     /// The value of `entry`, read anew if it came without.
     pub(super) async fn with_value(
         &self,
-        key: &[u8],
+        key: Key<'_>,
         mut entry: Entry,
     ) -> Result<(Entry, Bytes), Problem> {
         if let Some(value) = entry.value.take() {
@@ -103,7 +104,7 @@ impl Service {
     /// is deleted unless `fits` has room for it in the answer.
     pub(super) async fn take(
         &self,
-        key: &[u8],
+        key: Key<'_>,
         mut seen: Entry,
         condition: Condition,
         mut fits: impl FnMut(&Entry, &[u8]) -> Result<(), Problem>,

@@ -17,6 +17,7 @@ use crate::http::problem::{Kind, Problem};
 use crate::http::query::{self, BadQuery};
 use crate::http::reply::{self, Reply};
 use crate::http::{meta, route, tag};
+use crate::key::{Key, OwnedKey};
 use crate::upstream::answer::{Answer, Failure};
 use crate::upstream::stream::Stream;
 
@@ -25,7 +26,7 @@ const LOOKS_MAX: usize = 4;
 
 /// What a request writes.
 struct Writing {
-    key: Bytes,
+    key: OwnedKey,
     conditions: Conditions,
 }
 
@@ -108,14 +109,14 @@ impl Service {
         write: impl Fn(Condition) -> Op<'a>,
     ) -> Result<Answer, Problem> {
         if let Some(condition) = asked.conditions.single() {
-            return self.try_write(&asked.key, write(condition)).await;
+            return self.try_write(asked.key.borrowed(), write(condition)).await;
         }
         for _ in 0..LOOKS_MAX {
             let condition = match self.look(asked).await? {
                 Ok(condition) => condition,
                 Err(current) => return Ok(Answer::Unmet(current)),
             };
-            let answer = self.try_write(&asked.key, write(condition)).await?;
+            let answer = self.try_write(asked.key.borrowed(), write(condition)).await?;
             if !matches!(answer, Answer::Unmet(_)) {
                 return Ok(answer);
             }
@@ -123,14 +124,14 @@ impl Service {
         Err(Problem::new(Kind::Busy, "the key changes all the time"))
     }
 
-    pub(super) async fn try_write(&self, key: &[u8], op: Op<'_>) -> Result<Answer, Problem> {
+    pub(super) async fn try_write(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Problem> {
         self.cluster.call(key, op).await.map_err(|failure| no_answer(&failure, true))
     }
 
     /// Checks conditions that the store does not know. Inside: what holds as long as nothing
     /// changes, or the version that does not meet them.
     async fn look(&self, asked: &Writing) -> Result<Result<Condition, Option<u64>>, Problem> {
-        let current = match self.cluster.call(&asked.key, Op::Get(GetKind::Head)).await {
+        let current = match self.cluster.call(asked.key.borrowed(), Op::Get(GetKind::Head)).await {
             Ok(Answer::Entry(entry)) => Some(entry.version),
             Ok(Answer::Absent) => None,
             Ok(other) => return Err(refused(other)),
@@ -166,7 +167,10 @@ impl Service {
             Some(permit) => permit,
             None => self.room().await?,
         };
-        match self.upload(&asked.key, put.set(Value::Behind(bytes), condition), from).await? {
+        match self
+            .upload(asked.key.borrowed(), put.set(Value::Behind(bytes), condition), from)
+            .await?
+        {
             // The body is gone, so that this cannot look again.
             Answer::Unmet(current)
                 if asked.conditions.match_holds(current)
@@ -181,7 +185,7 @@ impl Service {
     /// Copies a long value to the node in pieces, on a connection of its own.
     pub(super) async fn upload(
         &self,
-        key: &[u8],
+        key: Key<'_>,
         set: Set<'_>,
         mut from: Source<'_>,
     ) -> Result<Answer, Problem> {

@@ -129,7 +129,7 @@ impl<'a> Item<'a> {
         };
         match self.left_over() {
             Some(name) => Err(format!("this operation takes no {name}")),
-            None => Ok(Operation { key: self.key.0, action }),
+            None => Ok(Operation::in_first(self.key.0, action)),
         }
     }
 
@@ -206,7 +206,7 @@ mod tests {
             let text = envelope::write(&key, &value, &facts);
             let put = Put { expiry: Expiry::AtMs(7), meta: meta.into() };
             let action = Action::Put(value.into(), put, Condition::Always);
-            prop_assert_eq!(line(&text, false), Ok(Operation { key: key.into(), action }));
+            prop_assert_eq!(line(&text, false), Ok(Operation::in_first(key.into(), action)));
         }
     }
 }

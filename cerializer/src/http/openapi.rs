@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use super::envelope;
 use super::problem::Kind;
 use super::reply::{Reply, whole};
+use super::route::{KV_IN_DATABASE, Route};
 
 const SOURCE: &str =
     concat!(include_str!("../../api/paths.toml"), include_str!("../../api/components.toml"));
@@ -43,6 +44,7 @@ pub fn page() -> Reply {
 fn description() -> Value {
     let mut all: Value = toml::from_str(SOURCE).expect("a test has read this constant");
     all["info"]["version"] = env!("CARGO_PKG_VERSION").into();
+    all["paths"][KV_IN_DATABASE] = in_database(all["paths"][Route::Kv.template()].clone());
     for path in members(&mut all["paths"]) {
         members(path).filter_map(Value::as_object_mut).for_each(add_problems);
         if let Some(get) = path.get("get") {
@@ -50,6 +52,18 @@ fn description() -> Value {
         }
     }
     all
+}
+
+/// The operations on a key once more, with a database in their path.
+fn in_database(mut path: Value) -> Value {
+    for member in members(&mut path) {
+        if let Some(parameters) = member.as_array_mut() {
+            parameters.insert(0, json!({ "$ref": "#/components/parameters/Database" }));
+        } else if let Value::String(name) = &mut member["operationId"] {
+            name.push_str("InDatabase");
+        }
+    }
+    path
 }
 
 fn add_problems(operation: &mut Map<String, Value>) {
@@ -94,14 +108,15 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::http::route::Route;
 
     #[test]
     fn every_route_is_described_with_its_methods() {
         let paths = &description()["paths"];
-        assert_eq!(paths.as_object().unwrap().len(), Route::ALL.len() - 1);
-        for route in Route::ALL.into_iter().filter(|route| *route != Route::None) {
-            let names = paths[route.template()].as_object().unwrap().keys();
+        let routes = paths.as_object().unwrap().keys().map(|path| Route::of(path));
+        assert!(routes.collect::<BTreeSet<_>>().iter().eq(&Route::ALL[..Route::ALL.len() - 1]));
+        for (path, item) in paths.as_object().unwrap() {
+            let route = Route::of(path);
+            let names = item.as_object().unwrap().keys();
             let described: BTreeSet<_> =
                 names.filter(|name| *name != "parameters").cloned().collect();
             assert_eq!(described, route.allow().split(", ").map(str::to_lowercase).collect());

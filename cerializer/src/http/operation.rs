@@ -3,16 +3,20 @@
 use std::borrow::Cow;
 
 use hyper::Request;
+use piccolo_schema::database::Database;
 use piccolo_schema::kv::{Condition, Expiry, Set, Value};
 
 use super::condition::Conditions;
 use super::long_value::LongValue;
 use super::problem::{Kind, Problem};
 use super::{query, route, ttl};
+use crate::key::Key;
 
 /// A key, and what is to be done with it.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Operation<'a> {
+    /// Where.
+    pub database: Database,
     /// Which.
     pub key: Cow<'a, [u8]>,
     /// What.
@@ -76,7 +80,17 @@ impl<'a> Operation<'a> {
             (b"getdel", None, None, [], condition) => Action::GetDelete(condition),
             _ => return Err(Problem::bad_request(usage(op))),
         };
-        Ok(Self { key: Cow::Owned(key.into()), action })
+        Ok(Self { database: key.database, key: Cow::Owned(key.name.into()), action })
+    }
+
+    /// On a key of database 0.
+    pub fn in_first(key: Cow<'a, [u8]>, action: Action<'a>) -> Self {
+        Self { database: Database::FIRST, key, action }
+    }
+
+    /// Its key, with the database.
+    pub fn target(&self) -> Key<'_> {
+        Key { database: self.database, name: &self.key }
     }
 
     /// Bytes of the value that it brings.

@@ -2,17 +2,19 @@
 
 use bytes::Bytes;
 use hyper::Method;
+use piccolo_schema::database::Database;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::percent::{self, BadPercent};
+use crate::key::OwnedKey;
 
-/// In front of every key.
-const KV: &str = "/v1/kv/";
+/// [`Route::Kv`] in any database.
+pub const KV_IN_DATABASE: &str = "/v1/db/{database}/kv/{key}";
 
 /// A path that is served.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Route {
-    /// `/v1/kv/{key}`
+    /// `/v1/kv/{key}`, and [`KV_IN_DATABASE`]
     Kv,
     /// `/v1/keys`
     Keys,
@@ -66,8 +68,7 @@ impl Route {
 
     /// The route of `path`.
     pub fn of(path: &str) -> Self {
-        // Without a slash, too: an empty key is a better guess than another path.
-        if path.starts_with(KV) || path == "/v1/kv" {
+        if database_and_key(path).is_some() {
             return Self::Kv;
         }
         match path {
@@ -143,23 +144,36 @@ pub enum BadKey {
         /// Bytes, decoded.
         bytes: usize,
     },
+    /// Something else behind `/v1/db/`.
+    #[error("there is no such database: write /v1/db/N/kv/KEY, with N from 0 to 31")]
+    Database,
     /// A broken escape.
     #[error("the key is not percent-encoded: {0}")]
     Percent(#[from] BadPercent),
 }
 
-/// The key that `path`, of [`Route::Kv`], names: everything behind `/v1/kv/`, percent-decoded.
+/// As they are written, if it is a path of [`Route::Kv`].
+fn database_and_key(path: &str) -> Option<(&str, &str)> {
+    let rest = path.strip_prefix("/v1/")?;
+    let (database, rest) =
+        rest.strip_prefix("db/").map_or(Some(("0", rest)), |rest| rest.split_once('/'))?;
+    // Without a slash, too: an empty key is a better guess than another path.
+    Some((database, if rest == "kv" { "" } else { rest.strip_prefix("kv/")? }))
+}
+
+/// The key that `path`, of [`Route::Kv`], names: everything behind `/kv/`, percent-decoded.
 ///
 /// # Errors
 ///
-/// It is empty, longer than `limits::KEY_BYTES_MAX`, or not percent-encoded.
-pub fn key(path: &str) -> Result<Bytes, BadKey> {
-    let text = path.strip_prefix(KV).unwrap_or_default();
+/// It is empty, longer than `limits::KEY_BYTES_MAX`, not percent-encoded, or in no database.
+pub fn key(path: &str) -> Result<OwnedKey, BadKey> {
+    let (database, text) = database_and_key(path).ok_or(BadKey::Empty)?;
+    let database = database.parse::<u8>().ok().and_then(Database::new).ok_or(BadKey::Database)?;
     let key = percent::decode(text.as_bytes())?;
     match key.len() {
         0 => Err(BadKey::Empty),
         bytes if bytes > KEY_BYTES_MAX => Err(BadKey::TooLong { bytes }),
-        _ => Ok(Bytes::copy_from_slice(&key)),
+        _ => Ok(OwnedKey { database, name: Bytes::copy_from_slice(&key) }),
     }
 }
 
@@ -188,13 +202,13 @@ mod tests {
             ("/v1/kv/%2Fa%00%ff", b"/a\0\xff"),
             ("/v1/kv/a+b", b"a+b"),
         ] {
-            assert_eq!(key(path).unwrap(), bytes, "{path}");
+            assert_eq!(key(path).unwrap().name, bytes, "{path}");
         }
         assert_eq!(key("/v1/kv/"), Err(BadKey::Empty));
         assert_eq!(key("/v1/kv"), Err(BadKey::Empty));
         assert!(matches!(key("/v1/kv/%4"), Err(BadKey::Percent(_))));
         let long = format!("/v1/kv/{}", "k".repeat(KEY_BYTES_MAX + 1));
         assert_eq!(key(&long), Err(BadKey::TooLong { bytes: KEY_BYTES_MAX + 1 }));
-        assert_eq!(key(&long[..long.len() - 1]).unwrap().len(), KEY_BYTES_MAX);
+        assert_eq!(key(&long[..long.len() - 1]).unwrap().name.len(), KEY_BYTES_MAX);
     }
 }

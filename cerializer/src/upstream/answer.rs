@@ -136,6 +136,12 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Of a node that would take any database for the first.
+    pub(super) fn no_databases() -> Self {
+        let detail = "it has database 0 alone: upgrade every node first".to_owned();
+        Self::Refused { reason: Reason::Malformed, detail }
+    }
+
     /// Words for metrics, in the order of [`Failure::KINDS`].
     pub fn kind(&self) -> &'static str {
         match self {

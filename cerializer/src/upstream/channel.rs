@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use piccolo_client::{Conversation, Event, Unasked};
 use piccolo_schema::ids::Slot;
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv::Op;
 use tokio::io::AsyncWrite as _;
 use tokio::sync::oneshot;
@@ -19,6 +18,7 @@ use tokio::sync::oneshot;
 use super::answer::{Answer, Failure};
 use super::socket::Socket;
 use crate::clock::Clock;
+use crate::key::Key;
 
 /// Reads of one turn at most, so that a fast node does not starve the HTTP side.
 const READS_MAX: usize = 8;
@@ -95,7 +95,7 @@ impl Channel {
     /// # Errors
     ///
     /// Too much waits already, or the connection has failed. Nothing was sent.
-    pub fn ask(&self, key: &[u8], op: Op<'_>) -> Result<Pending, Failure> {
+    pub fn ask(&self, key: Key<'_>, op: Op<'_>) -> Result<Pending, Failure> {
         let mut state = self.0.borrow_mut();
         let state = &mut *state;
         let (Some(conversation), None) = (&mut state.conversation, &state.failed) else {
@@ -105,7 +105,10 @@ impl Channel {
         if waiting >= state.endpoint.requests_max {
             return Err(Failure::Full { waiting });
         }
-        match conversation.ask(key, op) {
+        if !conversation.select(key.database) {
+            return Err(Failure::no_databases());
+        }
+        match conversation.ask(key.name, op) {
             Ok(_) => {}
             Err(Unasked::Full { requests, .. }) => return Err(Failure::Full { waiting: requests }),
             Err(Unasked::TooLong { what, bytes, max }) => {
@@ -113,7 +116,7 @@ impl Channel {
             }
             Err(owing @ Unasked::Owing { .. }) => unreachable!("no value goes behind: {owing}"),
         }
-        let slot = (!key.is_empty()).then(|| slot_of(key));
+        let slot = (!key.name.is_empty()).then(|| key.slot());
         let (tell, pending) = oneshot::channel();
         let since = state.endpoint.clock.millis();
         state.waiting.push_back(Waiting { since, slot, tell });

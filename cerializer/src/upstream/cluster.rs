@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use piccolo_client::Ring;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv::{self, Op, Reason, Topology};
 use tokio::sync::Notify;
 
@@ -20,6 +19,7 @@ use super::redis;
 use super::stream::Stream;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::key::Key;
 
 /// How often the topology is asked for when nothing happens.
 pub const REFRESH: Duration = Duration::from_secs(5);
@@ -90,7 +90,7 @@ impl Cluster {
     /// # Errors
     ///
     /// There is no answer, and why: of the last node tried.
-    pub async fn call(&self, key: &[u8], op: Op<'_>) -> Result<Answer, Failure> {
+    pub async fn call(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
         let owner = self.owner(key);
         let mut node = owner.clone().unwrap_or_else(|| self.any(&[]));
         let mut tried = Vec::new();
@@ -117,7 +117,7 @@ impl Cluster {
     /// # Errors
     ///
     /// No node can be reached.
-    pub async fn stream(&self, key: &[u8]) -> Result<(Rc<Node>, Stream), Failure> {
+    pub async fn stream(&self, key: Key<'_>) -> Result<(Rc<Node>, Stream), Failure> {
         self.reach(key, async |node| node.stream().await).await
     }
 
@@ -126,13 +126,13 @@ impl Cluster {
     /// # Errors
     ///
     /// No node can be reached.
-    pub async fn redis(&self, key: &[u8]) -> Result<redis::Connection, Failure> {
+    pub async fn redis(&self, key: Key<'_>) -> Result<redis::Connection, Failure> {
         Ok(self.reach(key, async |node| node.redis(&self.idle).await).await?.1)
     }
 
     async fn reach<T>(
         &self,
-        key: &[u8],
+        key: Key<'_>,
         connect: impl AsyncFn(&Node) -> Result<T, Failure>,
     ) -> Result<(Rc<Node>, T), Failure> {
         let mut node = self.owner(key).unwrap_or_else(|| self.any(&[]));
@@ -178,7 +178,7 @@ impl Cluster {
             if tried.iter().any(|one| Rc::ptr_eq(one, &node)) {
                 return Err(Failure::Connect("no node answers".to_owned()));
             }
-            let told = node.call(Lane::Led, b"", Op::Topology);
+            let told = node.call(Lane::Led, Key::NONE, Op::Topology);
             let told = tokio::time::timeout(TOPOLOGY_LIMIT, told).await;
             if told.is_err() {
                 node.complain("no answer in time: is it the client port of a node (--client)?");
@@ -239,21 +239,21 @@ impl Cluster {
     }
 
     /// The node that leads the slot of `key`, unless the others say that it is dead.
-    pub(super) fn owner(&self, key: &[u8]) -> Option<Rc<Node>> {
+    pub(super) fn owner(&self, key: Key<'_>) -> Option<Rc<Node>> {
         let known = self.known.borrow();
-        let place = known.ring.owner_at(slot_of(key))?;
+        let place = known.ring.owner_at(key.slot())?;
         let dead = known.ring.nodes().get(place).is_none_or(|node| node.state == DEAD);
         known.owners.get(place).filter(|_| !dead).cloned()
     }
 
     /// The lane of a request for `key` to a node that leads it or not; what has no key is for all
     /// nodes together.
-    pub(super) fn lane(&self, key: &[u8], led: bool) -> Lane {
-        if key.is_empty() {
+    pub(super) fn lane(&self, key: Key<'_>, led: bool) -> Lane {
+        if key.name.is_empty() {
             return Lane::Forwarded;
         }
         let doubted = self.doubted.borrow();
-        if !doubted.is_empty() && doubted.contains(&slot_of(key)) {
+        if !doubted.is_empty() && doubted.contains(&key.slot()) {
             Lane::Doubted
         } else if led {
             Lane::Led
@@ -265,17 +265,17 @@ impl Cluster {
     }
 
     /// Remembers whether the slot of `key` is served.
-    pub(super) fn doubt(&self, key: &[u8], answer: &Result<Answer, Failure>) {
+    pub(super) fn doubt(&self, key: Key<'_>, answer: &Result<Answer, Failure>) {
         let mut doubted = self.doubted.borrow_mut();
         match answer {
             Ok(Answer::Refused { reason: Reason::NotServed, .. }) => {
-                doubted.insert(slot_of(key));
+                doubted.insert(key.slot());
             }
             // Neither says that it is served.
             Ok(Answer::Unknown(_)) | Err(_) => {}
             Ok(_) if doubted.is_empty() => {}
             Ok(_) => {
-                doubted.remove(&slot_of(key));
+                doubted.remove(&key.slot());
             }
         }
     }

@@ -8,11 +8,12 @@ use super::answer::{Answer, Failure};
 use super::channel::Pending;
 use super::cluster::{Cluster, NODES_TRIED_MAX, is_read};
 use super::node::Node;
+use crate::key::Key;
 
 impl Cluster {
     /// As [`Cluster::call`] for each of `calls`. All are asked before any is waited for, so that
     /// those for one node share a frame; they are executed in any order.
-    pub async fn call_all(&self, calls: &[(&[u8], Op<'_>)]) -> Vec<Result<Answer, Failure>> {
+    pub async fn call_all(&self, calls: &[(Key<'_>, Op<'_>)]) -> Vec<Result<Answer, Failure>> {
         let mut answers = vec![Err(Failure::Timeout); calls.len()];
         let mut open: Vec<usize> = (0..calls.len()).collect();
         let mut failed = Vec::new();
@@ -28,7 +29,7 @@ impl Cluster {
             for (at, pending, node) in asked {
                 let (key, op) = &calls[at];
                 answers[at] = answered(pending).await;
-                self.doubt(key, &answers[at]);
+                self.doubt(*key, &answers[at]);
                 if self.is_elsewhere(&answers[at], is_read(op)) {
                     open.push(at);
                     if !is_among(&node, &failed) {

@@ -13,6 +13,7 @@ use super::channel::{Channel, Endpoint, Pending};
 use super::lane::Lane;
 use super::redis;
 use super::stream::Stream;
+use crate::key::Key;
 
 /// Time between two lines of the log that say the same of a node.
 const TOLD_PAUSE: Duration = Duration::from_mins(1);
@@ -91,7 +92,7 @@ impl Node {
     /// # Errors
     ///
     /// Nothing was sent, and why.
-    pub async fn ask(&self, lane: Lane, key: &[u8], op: Op<'_>) -> Result<Pending, Failure> {
+    pub async fn ask(&self, lane: Lane, key: Key<'_>, op: Op<'_>) -> Result<Pending, Failure> {
         if let Some(channel) = self.lanes[lane as usize].open() {
             return channel.ask(key, op);
         }
@@ -104,7 +105,7 @@ impl Node {
     /// # Errors
     ///
     /// There is no answer, and why.
-    pub async fn call(&self, lane: Lane, key: &[u8], op: Op<'_>) -> Result<Answer, Failure> {
+    pub async fn call(&self, lane: Lane, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
         let pending = self.ask(lane, key, op).await?;
         // Without a word only if the runtime ends.
         pending.await.unwrap_or(Err(Failure::Timeout))

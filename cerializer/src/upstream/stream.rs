@@ -13,6 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::answer::{Answer, Failure};
 use super::socket::{Socket, is_silent};
+use crate::key::Key;
 
 /// A greeted connection with nothing under way, or one body.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ impl Stream {
     /// # Errors
     ///
     /// The connection broke. Nothing was executed.
-    pub async fn begin(&mut self, key: &[u8], set: Set<'_>, bytes: u32) -> Result<(), Failure> {
+    pub async fn begin(&mut self, key: Key<'_>, set: Set<'_>, bytes: u32) -> Result<(), Failure> {
         let set = Set { value: Value::Behind(bytes), ..set };
         self.ask(key, Op::Set(set))?;
         self.socket.flush().await.map_err(|error| unsent(&error))
@@ -80,7 +81,7 @@ impl Stream {
     /// # Errors
     ///
     /// The connection broke.
-    pub async fn get(&mut self, key: &[u8]) -> Result<Answer, Failure> {
+    pub async fn get(&mut self, key: Key<'_>) -> Result<Answer, Failure> {
         self.ask(key, Op::Get(GetKind::Whole))?;
         self.socket.flush().await.map_err(|error| lost(&error))?;
         self.answer().await
@@ -114,8 +115,11 @@ impl Stream {
         }
     }
 
-    fn ask(&mut self, key: &[u8], op: Op<'_>) -> Result<(), Failure> {
-        match self.socket.conversation.ask(key, op) {
+    fn ask(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
+        if !self.socket.conversation.select(key.database) {
+            return Err(Failure::no_databases());
+        }
+        match self.socket.conversation.ask(key.name, op) {
             Ok(_) => Ok(()),
             Err(Unasked::TooLong { what, bytes, max }) => {
                 Err(Failure::TooLong { what, bytes, max })

@@ -69,7 +69,7 @@ pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
 }
 
 pub(super) fn size(stack: &mut Stack, _: &mut Run<'_>) -> Results {
-    let (mut format, mut end) = (Format::of(stack)?, 0);
+    let (mut format, mut end) = (Format { is_lenient: true, ..Format::of(stack)? }, 0);
     while let Some(Field { letter, start, bytes }) = format.next_field(end)? {
         require(letter != b's', 1, "option 's' has no fixed size")?;
         require((letter, bytes) != (b'c', 0), 1, "option 'c0' has no fixed size")?;
@@ -105,6 +105,8 @@ struct Format {
     letters: std::iter::Peekable<std::vec::IntoIter<u8>>,
     is_big_endian: bool,
     alignment: usize,
+    /// Whether letters without a meaning are passed over.
+    is_lenient: bool,
 }
 
 struct Field {
@@ -117,7 +119,7 @@ struct Field {
 impl Format {
     fn of(stack: &Stack) -> Result<Self, Raise> {
         let letters = text(stack, 1)?.into_owned().into_iter().peekable();
-        Ok(Self { letters, is_big_endian: false, alignment: 1 })
+        Ok(Self { letters, is_big_endian: false, alignment: 1, is_lenient: false })
     }
 
     /// The field that follows so many bytes.
@@ -153,6 +155,7 @@ impl Format {
             b' ' => {}
             b'<' | b'>' => self.is_big_endian = letter == b'>',
             b'!' => self.alignment = self.count(8)?,
+            _ if self.is_lenient && letter.is_ascii_alphanumeric() => {}
             _ => {
                 return Err(Raise::Argument(
                     1,
