@@ -183,7 +183,7 @@ fn refused_commands_change_nothing() {
         "EXPIRE k 1 FOO",
         "RENAME x k",
         "COPY k k",
-        "COPY k x DB 7",
+        "COPY k x DB 32",
         "DELEX k IFDEQ v",
         "MSETNX x 1 y",
         "MSET k v x",

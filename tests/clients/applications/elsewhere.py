@@ -23,8 +23,10 @@ socket.socket.connect = connect
 
 
 @pytest.fixture
-def redis_basic():
-    """The server of limits, whose own fixture starts a container."""
+def redis_basic(monkeypatch):
+    """The server of limits, whose own fixture starts a container; by the URL of the guide."""
+    from_url = redis.from_url
+    monkeypatch.setattr(redis, "from_url", lambda url, **more: from_url(f"{url}/16", **more))
     with redis.Redis() as client:
         client.flushall()
         yield client
