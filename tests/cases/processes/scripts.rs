@@ -48,9 +48,7 @@ const WILD: &[(&str, &str)] = &[
 ];
 
 fn alone(case: &str, flags: &[&str]) -> Node {
-    let mut node = Node::new("a", &folder(case))
-        .flags(["--create", "--shards", "2"])
-        .flags(flags.iter().copied());
+    let mut node = Node::new("a", &folder(case)).flags(["--create"]).flags(flags.iter().copied());
     node.start();
     node.wait_ready();
     node
