@@ -85,7 +85,8 @@ async function showsThreeMembersAndTheirLoad(page) {
     start(`load-${number}`, loadgen, ["run", address(number, "client"), ...load]);
   }
   await sees(page, "#totals", /3 of 3Operations\/s[23]\d\dWorst p99\d.*Keys20,000/);
-  await sees(page, "#databases", "0 to 1520,000");
+  redis("-n", "16", "mset", "a", "1", "b", "2");
+  await sees(page, "#databases", /0 to 1520,000-all162[\d.]+\s\w*Bnode-/);
   await sees(page, "#disk", /wellLog[\d.]+\sMiB/);
 }
 
