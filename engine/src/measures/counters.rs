@@ -233,7 +233,8 @@ impl Shared {
         &self.pulse
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a call costs every turn some instructions")]
+    #[inline(always)]
     pub(crate) fn publish(&self, counters: &Counters) {
         self.commands.set(counters.commands);
         self.publish_held(counters);

@@ -41,8 +41,8 @@ impl Texts {
         self.by_name.get(name)
     }
 
-    pub(crate) fn contains(&self, text: &[u8]) -> bool {
-        self.all.contains(text)
+    pub(crate) fn find(&self, text: &[u8]) -> Option<&Arc<[u8]>> {
+        self.all.get(text)
     }
 
     pub(super) fn len(&self) -> usize {

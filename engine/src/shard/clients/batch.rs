@@ -128,13 +128,24 @@ pub(super) fn shared_slot(
 ) -> Option<(Slot, usize)> {
     let first = usize::from(command.keys.first);
     if first == 0 || !matches!(command.place, Place::Slot(_) | Place::Split(..)) {
-        return None;
+        return slot_of_script(command, database, args);
     }
     let slot = database.home(args.get(first));
     if command.keys.is_one() {
         return Some((slot, first));
     }
     let mut keys = command.keys(args.len());
+    keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))
+}
+
+/// The same for the keys that a script declares.
+#[cold]
+#[inline(never)]
+fn slot_of_script(command: &Command, database: Database, args: &Args<'_>) -> Option<(Slot, usize)> {
+    let Place::Script(_) = command.place else { return None };
+    let mut keys = command::script::declared_keys(args.get(2), args.len()).ok()?;
+    let first = keys.next()?;
+    let slot = database.home(args.get(first));
     keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))
 }
 

@@ -51,7 +51,7 @@ impl Clients {
         let (Around { context, lender, .. }, mut done) = (around, 0);
         for item in items {
             let (Some(keyed), Ok(command)) = (item.keyed, &item.command) else { break };
-            if outbox.is_beyond(*turn_end) {
+            if outbox.is_beyond(*turn_end) || matches!(command.place, Place::Script(_)) {
                 break;
             }
             let args = Args::new(unread, item.spans_of(spans))

@@ -12,8 +12,8 @@ use super::invocation::{Fate, Invocation};
 use super::redirect::CROSS_SLOT;
 use super::session::Door;
 use crate::command::databases::SEVERAL_SLOTS;
-use crate::command::script::declared_keys;
 use crate::command::script::texts::Name;
+use crate::command::script::{Terms, declared_keys};
 use crate::command::sweep_options::flush_mode;
 use crate::command::{Given, TextCommand};
 use crate::resp::Reply;
@@ -34,7 +34,10 @@ impl Clients {
         call: &Invocation<'_>,
         given: Given,
     ) -> Fate {
-        let word = call.args.get(1);
+        if self.run_at_once(slots, around, call, given).is_some() {
+            return Fate::Taken;
+        }
+        let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
         let taken = match given {
             Given::Text => learn(slots, around, word)
                 .and_then(|()| self.place_script(slots, around, call, word)),
@@ -43,6 +46,31 @@ impl Clients {
         taken.unwrap_or_else(|text| {
             self.settle(slots, &around.context, call, |reply| reply.error(&text))
         })
+    }
+
+    /// The short way, for a known script in a slot in which a write is plain.
+    fn run_at_once(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        call: &Invocation<'_>,
+        given: Given,
+    ) -> Option<()> {
+        let context = &around.context;
+        let session = self.connections.session(call.key).filter(|session| session.is_open())?;
+        let slot = call.slot.filter(|_| !context.is_full() && !slots.has_done_enough())?;
+        let (database, word, texts) = (session.database, call.args.get(1), &slots.scripts.texts);
+        let text = match given {
+            Given::Text => texts.find(word)?.clone(),
+            Given::Name => texts.get(&Name::given(word)?)?.clone(),
+        };
+        let place = slots.plain_place(context, slot, database, true)?;
+        session.has_sought_script = false;
+        let terms = Terms { slot: Some(slot), only_reads: !call.command.is_write(), refusal: None };
+        self.say(call.key, |reply| {
+            slots.run_plain_script(around, place, &text, &call.args, terms, reply)
+        });
+        Some(())
     }
 
     fn take_named(
@@ -177,7 +205,7 @@ impl Clients {
 
 /// Has this node know a text by its name, if it is a script.
 fn learn(slots: &mut Slots, around: &mut Around, text: &[u8]) -> Result<(), String> {
-    if !slots.scripts.texts.contains(text) {
+    if slots.scripts.texts.find(text).is_none() {
         slots.scripts.check(text)?;
         let (name, text) = (Name::of(text), Arc::from(text));
         slots.scripts.remember(name, &text);

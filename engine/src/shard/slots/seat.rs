@@ -90,7 +90,8 @@ impl Seat {
 
     /// Whether the slot is led here and needs no more care than executing a command: it is led
     /// alone, or the command only reads what is settled.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a call costs every command 10 instructions")]
+    #[inline(always)]
     pub(super) fn is_plain(&mut self, writes: bool, now: Now, members: &Members) -> bool {
         self.moving.is_none() && self.group.as_ref().is_some_and(|group| group.is_alone())
             || !writes && self.is_settled(now.wall) && self.may_serve(now.moment, members)

@@ -161,6 +161,23 @@ impl Slots {
         awaited
     }
 
+    /// Runs a script at a [place](Self::plain_place) that is plain for writes.
+    pub(crate) fn run_plain_script(
+        &mut self,
+        around: &mut Around,
+        place: usize,
+        text: &[u8],
+        args: &Args<'_>,
+        terms: Terms,
+        reply: &mut Reply<'_>,
+    ) {
+        let awaited = self.change(around, place, |keyspace, scripts| {
+            scripts.run(text, args, terms, keyspace, reply);
+        });
+        debug_assert!(awaited.is_none(), "it is not plain");
+        self.allowance.spend_time(self.scripts.timer.restart());
+    }
+
     /// Runs a script that declares no keys, up to its first one, whose slot is returned: it has
     /// done nothing yet, and begins anew there. If it uses none, it has replied.
     pub(crate) fn run_to_first_key(
