@@ -32,11 +32,14 @@ pub fn hashtag(key: &[u8]) -> &[u8] {
 fn has_open_brace(key: &[u8]) -> bool {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     const BRACES: u64 = u64::from_ne_bytes([b'{'; 8]);
-    let (words, tail) = key.as_chunks();
+    let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) else {
+        return key.contains(&b'{');
+    };
     // The lowest byte that is zero in `word` gets its highest bit set; others may, only then.
     let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
-    let found = words.iter().fold(0, |all, word| all | zeros(u64::from_ne_bytes(*word) ^ BRACES));
-    found != 0 || tail.contains(&b'{')
+    let braces = |word: &[u8; 8]| zeros(u64::from_ne_bytes(*word) ^ BRACES);
+    braces(first) | braces(last) != 0
+        || key.len() > 16 && key[8..].as_chunks().0.iter().any(|word| braces(word) != 0)
 }
 
 /// CRC16-XMODEM: polynomial 0x1021, from 0, nothing reflected, nothing inverted.
@@ -157,7 +160,7 @@ mod tests {
 
         #[test]
         fn keys_with_one_tag_share_a_slot(
-            before in "[a-z}]{0,9}", tag in "[^{}]{1,20}", after in "[a-z{}]{0,9}",
+            before in "[a-z}]{0,40}", tag in "[^{}]{1,20}", after in "[a-z{}]{0,9}",
         ) {
             let key = format!("{before}{{{tag}}}{after}");
             prop_assert_eq!(slot_of(key.as_bytes()), slot_of(tag.as_bytes()));

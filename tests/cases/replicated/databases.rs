@@ -7,6 +7,7 @@ use piccolo_schema::ids::{Slot, Version};
 use piccolo_tests::client::Op;
 use piccolo_tests::cluster::Begin;
 use piccolo_tests::for_seeds;
+use piccolo_tests::history::LARGE_PADDING;
 use piccolo_tests::linearizable::{self, Action, Answer, Call};
 use piccolo_tests::reply::{Value, command};
 use piccolo_tests::world::{World, begin_all};
@@ -163,8 +164,10 @@ fn transactions_over_any_keys_are_linearizable_through_crashes() {
 fn write(world: &mut World, host: usize, [first, last, step]: [usize; 3]) {
     let tag = (0..u32::MAX).find(|tag| Database::FIRST.home(tag.to_string().as_bytes()) == slot());
     let (tag, now) = (tag.expect("some tag fits"), world.time.now.0);
+    // The network counts what is padded.
+    let value = format!("'{now}{}'", char::from(LARGE_PADDING).to_string().repeat(40));
     let script = format!(
-        "EVAL for\ti={first},{last},ARGV[1]+0\tdo\tredis.call('set',KEYS[1]..i,{now})end 1"
+        "EVAL for\ti={first},{last},ARGV[1]+0\tdo\tredis.call('set',KEYS[1]..i,{value})end 1"
     );
     let beside = format!("{script} {{{tag}}} 499");
     ask(world, host, &format!("{beside};SELECT 1;{beside};SELECT 16;{script} k {step}"));
@@ -208,10 +211,7 @@ fn a_slot_of_100_000_keys_arrives_whole_through_a_crash_and_a_pause() {
         write(&mut world, leader, [0, 99_999, 41]);
         world.run(3 * SECOND);
         world.settle(60 * SECOND);
-        assert!(
-            Slot::COUNT > 256 || world.network.carried(leader, learner) - before < 2 << 20,
-            "it was sent again"
-        );
+        assert!(world.network.carried(leader, learner) - before < 2 << 20, "it was sent again");
 
         let held = [0, 1, 2].map(|host| world.life(host).contents(slot()));
         assert_eq!(held, [held[0]; 3]);

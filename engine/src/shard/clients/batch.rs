@@ -6,6 +6,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
 use crate::command;
+use crate::command::script::declared_keys;
 use crate::command::{Command, Place, Refuse};
 use crate::resp::opening::Opening;
 use crate::resp::parse::{Parsed, Parser, ProtocolError};
@@ -127,23 +128,36 @@ pub(super) fn shared_slot(
     args: &Args<'_>,
 ) -> Option<(Slot, usize)> {
     let first = usize::from(command.keys.first);
-    if first == 0 || !matches!(command.place, Place::Slot(_) | Place::Split(..)) {
-        return slot_of_script(command, database, args);
+    let is_plain = first != 0 && matches!(command.place, Place::Slot(_) | Place::Split(..));
+    if is_plain && command.keys.is_one() {
+        return Some((database.home(args.get(first)), first));
     }
-    let slot = database.home(args.get(first));
-    if command.keys.is_one() {
-        return Some((slot, first));
-    }
-    let mut keys = command.keys(args.len());
-    keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))
+    slot_of_several(command, database, args)
 }
 
-/// The same for the keys that a script declares.
-#[cold]
 #[inline(never)]
-fn slot_of_script(command: &Command, database: Database, args: &Args<'_>) -> Option<(Slot, usize)> {
-    let Place::Script(_) = command.place else { return None };
-    let mut keys = command::script::declared_keys(args.get(2), args.len()).ok()?;
+fn slot_of_several(
+    command: &Command,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<(Slot, usize)> {
+    match command.place {
+        Place::Slot(_) | Place::Split(..) if command.keys.first != 0 => {
+            slot_of_all(command.keys(args.len()), database, args)
+        }
+        Place::Script(_) => {
+            slot_of_all(declared_keys(args.get(2), args.len()).ok()?, database, args)
+        }
+        _ => None,
+    }
+}
+
+/// The slot that the keys at these indices share, with the first index.
+pub(super) fn slot_of_all(
+    mut keys: impl Iterator<Item = usize>,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<(Slot, usize)> {
     let first = keys.next()?;
     let slot = database.home(args.get(first));
     keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))

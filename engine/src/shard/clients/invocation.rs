@@ -54,8 +54,7 @@ impl Invocation<'_> {
         keys: impl Iterator<Item = usize>,
         database: Database,
     ) -> Option<Slot> {
-        let mut homes = keys.map(|index| database.home(self.args.get(index)));
-        homes.next().filter(|first| homes.all(|home| home == *first))
+        super::batch::slot_of_all(keys, database, &self.args).map(|(slot, _)| slot)
     }
 
     /// Whether it is about scripts, or names another database than the first.

@@ -19,10 +19,10 @@ use crate::shard::mesh::work::Asker;
 /// it is not yet.
 #[inline]
 pub(super) fn awaited(group: &Group, acks: Acks, disk: Option<&Durability>) -> Option<Version> {
-    let last = group.last();
-    let lacks_copies = !group.is_alone() && acks == Acks::Majority && group.committed() < last;
+    let lacks_copies =
+        !group.is_alone() && acks == Acks::Majority && group.committed() < group.last();
     let lacks_disk = disk.is_some_and(|disk| disk.journal.synced_until(group.slot()).is_some());
-    (lacks_copies || lacks_disk).then_some(last)
+    (lacks_copies || lacks_disk).then(|| group.last())
 }
 
 /// The version up to which replies may go. Who leads no more and has any left has handed its lead
