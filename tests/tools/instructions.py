@@ -15,7 +15,7 @@ import sys
 import tempfile
 
 # (operation, pipeline): instructions per command, on x86_64.
-BARS = {("get", 1): 2620, ("get", 16): 1250, ("set", 1): 2790, ("set", 16): 1420}
+BARS = {("get", 1): 2500, ("get", 16): 1220, ("set", 1): 2670, ("set", 16): 1380}
 SLACK = 1.05
 TURNS = 4000
 
