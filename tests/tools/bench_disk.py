@@ -3,6 +3,7 @@
 
 cost    CPU of all threads for a SET with everysec, a million keys of 100 bytes. Rewrites of the log
         come as they do, and are part of it.
+images  The same at pipeline 16 in short rounds: those amid a rewrite apart from those outside one.
 load    Seconds until so many keys (--keys) of 116 bytes are read back by two shards, beside
         redis-server with its rewritten file; and memory while loading and while rewriting.
 stuck   What a GET waits at most, but for one in a thousand, beside writes and a disk that stands
@@ -78,16 +79,21 @@ def quietly(command):
     return subprocess.run(command, check=True, capture_output=True).stdout
 
 
-def micros_of_set(server, pipeline, requests):
+def micros_of_set(server, pipeline, requests, whole_rewrites=True):
     command = ["redis-benchmark", "-p", server.ports["client"], "-t", "set", "-n", requests, "-q"]
     before = cpu_s([server.process])
     quietly(map(str, [*command, "-r", 1_000_000, "-d", 100, "-P", pipeline]))
-    await_rewritten(server)
+    if whole_rewrites:
+        await_rewritten(server)
     return (cpu_s([server.process]) - before) * 1e6 / requests
 
 
+def is_rewriting(server):
+    return b"aof_rewrite_in_progress:1" in call(server, "INFO", "persistence")
+
+
 def await_rewritten(server):
-    until(600, lambda: b"aof_rewrite_in_progress:1" not in call(server, "INFO", "persistence"))
+    until(600, lambda: not is_rewriting(server))
 
 
 def cost(args, goals, stack, folder):
@@ -105,6 +111,20 @@ def cost(args, goals, stack, folder):
         for place, other in enumerate(["no disk", "redis-server"]):
             ratio = statistics.median(one[0] / one[place + 1] for one in rounds)
             goals.at_most(f"pipeline {pipeline} over {other}", ratio, allowed[place])
+
+
+def images(args, goals, stack, folder):
+    ours, plain = node(args, stack, 1, folder), node(args, stack, 1)
+    for server in (ours, plain):
+        micros_of_set(server, 64, 3_000_000)
+    ratios = {False: [], True: []}
+    while min(map(len, ratios.values())) < args.rounds:
+        before = is_rewriting(ours)
+        micros = micros_of_set(ours, 16, 150_000, whole_rewrites=False)
+        if before == is_rewriting(ours):
+            ratios[before].append(micros / micros_of_set(plain, 16, 150_000))
+    goals.at_most("pipeline 16 over no disk, no rewrite", statistics.median(ratios[False]), 1.3)
+    goals.at_most("pipeline 16 over no disk, amid one", statistics.median(ratios[True]), 1.6)
 
 
 def memory_kib(server, field):
@@ -172,9 +192,9 @@ def wait_of_get(args, server, disk):
 
 
 def main():
-    benches = {"cost": cost, "load": load, "stuck": stuck}
+    benches = {"cost": cost, "images": images, "load": load, "stuck": stuck}
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("what", nargs="*", help="cost, load, stuck; all unless said")
+    parser.add_argument("what", nargs="*", help="cost, images, load, stuck; all unless said")
     parser.add_argument("--piccolo", default="target/release/piccolo")
     parser.add_argument("--loadgen", default="target/release/loadgen")
     parser.add_argument("--rounds", type=int, default=5)

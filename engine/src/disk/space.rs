@@ -8,6 +8,9 @@ const SEGMENTS_LEAST: u64 = 32;
 /// Segments beyond those that the bytes need at most: each start of the node makes one.
 const SHORT_SEGMENTS_MAX: u64 = 256;
 
+/// Times the data that a log may have where room is plenty: twice what a rewrite under load leaves.
+const GROWTH_MAX: u64 = 3;
+
 /// The size of segments for a log that may have so many bytes.
 pub(crate) fn segment_bytes(room: u64) -> u64 {
     (room / SEGMENTS_LEAST).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
@@ -30,7 +33,8 @@ impl Space {
     /// for half as much of changes meanwhile: so it begins early where room is short.
     pub(super) fn wants_rewrite(&self, files: u64) -> bool {
         let Self { segment, sudden, log, free, data } = *self;
-        let is_long = log > 2 * data.max(segment) || files > log / segment + SHORT_SEGMENTS_MAX;
+        let is_long =
+            log > GROWTH_MAX * data.max(segment) || files > log / segment + SHORT_SEGMENTS_MAX;
         let is_pressed =
             free < data + data / 2 + 6 * segment + 3 * sudden && log > data + data / 4 + segment;
         (is_long || is_pressed) && free > data + SEGMENT_BYTES_MIN / 2
@@ -67,10 +71,10 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_three_and_a_half_times_the_data_never_refuses_and_no_log_is_longer() {
+    fn a_disk_of_three_and_a_half_times_the_data_never_refuses_and_no_log_is_much_longer() {
         for data in [1 << 30, 100 << 30] {
             assert!(overwrite(data, data * 7 / 2).is_some());
-            assert!(overwrite(data, data * 20).is_some_and(|log| log < data * 36 / 10));
+            assert!(overwrite(data, data * 20).is_some_and(|log| log < data * 46 / 10));
             assert_eq!(overwrite(data, data * 2), None);
         }
     }

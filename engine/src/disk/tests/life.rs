@@ -22,7 +22,7 @@ pub(super) const CLUSTER: ClusterId = ClusterId(1);
 const HASHER: KeyHasher = KeyHasher::new(CLUSTER);
 const SHARDS: usize = 2;
 const SLOTS: usize = 4;
-const SEGMENT_BYTES: usize = 256 << 10;
+const SEGMENT_BYTES: usize = 192 << 10;
 
 pub(super) struct Life {
     pub(super) writer: Writer<Disk>,
