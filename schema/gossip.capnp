@@ -116,6 +116,7 @@ struct Refuse {
     stale @1 :UInt64;      # your name was here with this generation: yours must be higher
     version @2 :Versions;  # what all members speak; you speak none of it
     full @3 :UInt32;       # the cluster has so many members and takes no more
+    unlisted @4 :Void;     # you come back with entries, and the cluster went on without knowing you
   }
 }
 

@@ -135,10 +135,10 @@ impl Node {
     }
 
     /// Has it come back into the cluster that its directory names, if that names one.
-    pub fn resume(&mut self, roster: &Roster, now: Moment) {
+    pub fn resume(&mut self, roster: &Roster, has_entries: bool, now: Moment) {
         if roster.cluster.is_some() {
             self.register = Register::resume(roster.clone());
-            self.gossip.resume(roster.clone(), now);
+            self.gossip.resume(roster.clone(), has_entries, now);
             for listed in &roster.members {
                 self.lives.see(&listed.name, listed.id, false);
             }

@@ -130,7 +130,8 @@ pub enum Fatal {
     #[error(
         "{cluster:?}, of the node at {by}, counts this node as its member, but it was started \
          into another cluster, and clusters never merge: start it with --join {by}, and without \
-         --create, if it belongs there; if not, give it another --name"
+         --create, if it belongs there (on an empty directory, if it has one); if not, give it \
+         another --name"
     )]
     ForeignCluster {
         /// The other cluster.
@@ -153,6 +154,17 @@ pub enum Fatal {
         moved: usize,
         /// Members that there are.
         members: usize,
+    },
+    /// The cluster has gone on from rosters that do not have this node.
+    #[error(
+        "the node at {by} serves this cluster, and has never heard of this node: it may have been \
+         started on an old or empty directory. Nothing here was changed. To keep this node's keys, \
+         stop the nodes that serve, start this one, and then those on empty directories; to give \
+         them up, start this one on an empty directory"
+    )]
+    Unlisted {
+        /// Who said so.
+        by: SocketAddr,
     },
     /// This node was alone by its roster, and its cluster has other members.
     #[error(

@@ -121,8 +121,7 @@ impl Gossip {
         from: SocketAddr,
         message: Message,
     ) -> Result<(), Reject> {
-        self.stop_if_outdated(from, &message.updates);
-        if self.phase == Phase::Stopped {
+        if self.keeps_apart(from, &message) {
             return Ok(());
         }
         if let Err(reject) = self.check_addressee(message.to) {

@@ -110,6 +110,10 @@ impl Gossip {
             self.refuse(from, id, Refusal::NameTaken(self.peer));
             return Ok(());
         }
+        if self.has_gone_on_without(&claim) {
+            self.refuse(from, id, Refusal::Unlisted);
+            return Ok(());
+        }
         let versions = self.versions();
         if common(versions, claim.protocol).is_none() {
             self.refuse(from, id, Refusal::Version(versions));
@@ -176,6 +180,7 @@ impl Gossip {
                 let ours = self.me().protocol;
                 self.fatal(Fatal::Version { theirs, ours });
             }
+            Refusal::Unlisted => self.fatal(Fatal::Unlisted { by: from }),
             Refusal::Stale(generation) => {
                 let mut claim = self.me().clone();
                 claim.generation = claim.generation.max(generation.saturating_add(1));

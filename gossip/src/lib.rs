@@ -55,6 +55,6 @@ pub use member::{Member, State, TextFault, check_name, check_zone};
 pub use reject::{Malformed, Reject};
 pub use removal::RemoveError;
 pub use report::{Load, Report};
-pub use resumption::{Listed, Roster};
+pub use resumption::{Fate, Listed, Roster};
 pub use seal::{KeyFault, Keys, SEAL_BYTES, SealFault};
 pub use stats::{ProbeTimes, Stats};

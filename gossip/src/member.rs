@@ -44,7 +44,7 @@ pub struct Member {
     pub returns: bool,
     /// Oldest and newest version of the protocol between nodes that it speaks.
     pub protocol: (u16, u16),
-    /// Abilities, one bit each: see [`features`](piccolo_schema::features).
+    /// Abilities, one bit each: see [`features`].
     pub features: u64,
     /// Who found it silent, while it is suspect: each confirms the suspicion.
     pub accusers: Vec<NodeId>,

@@ -103,4 +103,6 @@ pub(crate) enum Refusal {
     Version((u16, u16)),
     /// The cluster has so many members and takes no more for now.
     Full(u32),
+    /// It comes back with entries, and the cluster has gone on without knowing of it.
+    Unlisted,
 }

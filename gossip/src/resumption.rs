@@ -3,12 +3,14 @@
 use std::cmp::Ordering;
 use std::net::SocketAddr;
 
+use piccolo_schema::features::BRINGS_ENTRIES;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
 use crate::action::{Event, Fatal};
 use crate::gossip::{Gossip, Phase};
 use crate::member::{Member, State};
+use crate::message::{Body, Message, Refusal};
 use crate::timers::{Timer, Timers};
 
 /// What a node has to keep of its cluster to [resume](Gossip::resume) it.
@@ -33,14 +35,25 @@ pub struct Listed {
     pub peer: SocketAddr,
     /// What it could do.
     pub features: u64,
-    /// It has left for good or was removed, which a member with an older roster has to hear.
-    pub is_gone: bool,
+    /// Whether it is gone, which a member with an older roster has to hear.
+    pub fate: Fate,
+}
+
+/// What has become of a member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fate {
+    /// It runs, or may come back.
+    Expected,
+    /// It has left for good.
+    Left,
+    /// An operator has given it up.
+    Removed,
 }
 
 impl Roster {
     /// The members that may come back.
     pub fn expected(&self) -> impl Iterator<Item = &Listed> {
-        self.members.iter().filter(|listed| !listed.is_gone)
+        self.members.iter().filter(|listed| listed.fate == Fate::Expected)
     }
 }
 
@@ -62,7 +75,11 @@ impl Gossip {
             generation: member.generation,
             peer: member.peer,
             features: member.features,
-            is_gone: !member.is_expected(),
+            fate: match member.said {
+                _ if member.is_expected() => Fate::Expected,
+                State::Left => Fate::Left,
+                _ => Fate::Removed,
+            },
         });
         Roster { cluster: self.cluster, members: members.collect() }
     }
@@ -70,7 +87,9 @@ impl Gossip {
     /// Wants into the cluster of a roster and no other, however it was to start. If no member
     /// answers it enters by itself, and holds all others dead until it hears of them. Only a node
     /// that was alone counts as the creator then. To be called before anything else.
-    pub fn resume(&mut self, roster: Roster, now: Moment) {
+    pub fn resume(&mut self, roster: Roster, brings_entries: bool, now: Moment) {
+        let features = self.me().features | if brings_entries { BRINGS_ENTRIES } else { 0 };
+        self.table.put(Member { features, ..self.me().clone() });
         (self.expect, self.own_cluster) = (0, ClusterId::NONE);
         self.phase = Phase::Seeking { since: now };
         self.timers = Timers::new();
@@ -109,9 +128,12 @@ impl Gossip {
     /// Puts the members of the last life into the table, in claims that any other outweighs.
     pub(crate) fn recall(&mut self, now: Moment) {
         let Some(Resumption { roster, .. }) = self.resumption.take() else { return };
-        for Listed { name, id, generation, peer, features, is_gone } in roster.members {
-            let (state, said) =
-                if is_gone { (State::Left, State::Left) } else { (State::Dead, State::Joining) };
+        for Listed { name, id, generation, peer, features, fate } in roster.members {
+            let (state, said) = match fate {
+                Fate::Expected => (State::Dead, State::Joining),
+                Fate::Left => (State::Left, State::Left),
+                Fate::Removed => (State::Left, State::Joining),
+            };
             let unknown = SocketAddr::new(peer.ip(), 0);
             let claim = Member {
                 name,
@@ -149,12 +171,33 @@ impl Gossip {
         shuns
     }
 
-    /// Stops if this node took itself for the only member, and hears of others that serve: its
-    /// roster is from before they came, and what it holds must not take the place of theirs.
-    pub(crate) fn stop_if_outdated(&mut self, by: SocketAddr, claims: &[Member]) {
-        let is_news = |of: &Member| of.said == State::Alive && self.table.get(&of.name).is_none();
-        if self.resumed_alone && self.table.live() == 1 && claims.iter().any(is_news) {
+    /// Whether a node comes back with entries that nobody has waited for, nor given up: this one
+    /// serves by an older roster, and would replace them.
+    pub(crate) fn has_gone_on_without(&self, claim: &Member) -> bool {
+        let comes_back = claim.state == State::Joining && claim.features & BRINGS_ENTRIES != 0;
+        comes_back && self.me().said != State::Joining && self.table.get(&claim.name).is_none()
+    }
+
+    /// Keeps two parts of a cluster from merging of which one has gone on by an old roster, so that
+    /// an operator says whose entries count. Returns whether that is all to do with a message.
+    pub(crate) fn keeps_apart(&mut self, by: SocketAddr, message: &Message) -> bool {
+        let is_unknown = |name| self.table.get(name).is_none();
+        let mut claims = message.updates.iter();
+        if self.resumed_alone
+            && self.table.live() == 1
+            && claims.clone().any(|of| of.said == State::Alive && is_unknown(&of.name))
+        {
             self.fatal(Fatal::Outdated { by });
+        } else if claims.any(|of| self.has_gone_on_without(of)) && is_unknown(&message.from_name) {
+            self.refuse(by, message.from, Refusal::Unlisted);
+        } else if message.body == Body::Refuse(Refusal::Unlisted)
+            && message.to == self.id
+            && self.me().said == State::Joining
+        {
+            self.fatal(Fatal::Unlisted { by });
+        } else {
+            return false;
         }
+        true
     }
 }

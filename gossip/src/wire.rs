@@ -119,6 +119,7 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             versions.set_newest(newest);
         }
         Body::Refuse(Refusal::Full(members)) => to.init_refuse().set_full(members),
+        Body::Refuse(Refusal::Unlisted) => to.init_refuse().set_unlisted(()),
         Body::Gossip => to.set_gossip(()),
         Body::Mismatch => to.set_mismatch(()),
         Body::Digest(digest) => to.set_digest(digest),
@@ -292,6 +293,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
                 Refusal::Version((versions.get_oldest(), versions.get_newest()))
             }
             wire::refuse::Full(members) => Refusal::Full(members),
+            wire::refuse::Unlisted(()) => Refusal::Unlisted,
         }),
         Which::Gossip(()) => Body::Gossip,
         Which::Mismatch(()) => Body::Mismatch,
@@ -518,6 +520,7 @@ mod tests {
             Body::Nack(u32::MAX),
             Body::Refuse(Refusal::Version((2, 3))),
             Body::Refuse(Refusal::Full(10_000)),
+            Body::Refuse(Refusal::Unlisted),
             Body::Table,
             Body::Heartbeat { sent: Moment(u64::MAX), asks: true, report: full_report() },
             Body::Support { sent: Moment(1), epoch: u64::MAX },

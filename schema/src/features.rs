@@ -29,6 +29,9 @@ pub const MAKES_ROOM: u64 = 1 << 6;
 /// It answers roll calls, and lets others lead for a node whose disk is bad.
 pub const ROLL_CALLS: u64 = 1 << 7;
 
+/// It began this life with a log of an earlier one.
+pub const BRINGS_ENTRIES: u64 = 1 << 8;
+
 /// What this build can do.
 pub const SPOKEN: u64 =
     DATABASES | SCRIPT_TEXTS | SHORT_HEARTBEATS | SHORT_CURSORS | MAKES_ROOM | ROLL_CALLS;

@@ -11,7 +11,7 @@ use crate::cluster::Life;
 use crate::world::World;
 
 /// So short that logs are rewritten now and then, though there are few keys.
-const SEGMENT_BYTES: u64 = 24 << 10;
+const SEGMENT_BYTES: u64 = 16 << 10;
 
 /// Bytes of a shard that may be on their way to the disk.
 const UNSYNCED_BYTES_MAX: usize = 64 << 10;
@@ -46,7 +46,7 @@ impl Life {
     /// Reads the directory of its host, and writes to it from now on.
     pub(crate) fn open(&mut self, drive: &Drive, now: Moment) {
         let mut opening = Opening::new(drive.disk.clone(), "node").expect("a directory opens");
-        self.node.resume(opening.roster(), self.clock(now).moment);
+        self.node.resume(opening.roster(), opening.has_entries(), self.clock(now).moment);
         let settings = DiskSettings { path: "simulated".into(), sync: drive.sync };
         let logged = if drive.keeps == Keeps::Keys { &mut self.shards[..] } else { &mut [] };
         for desk in &mut *logged {

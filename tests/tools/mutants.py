@@ -93,6 +93,12 @@ MUTANTS = [
      "asking.to == lost && !asking.write)", "asking.to == lost)"),
     ("overtake what was sent another way", SHARD + "clients/requests.rs",
      "*other != way && *first < order", "*other != way && *first < order && false"),
+    ("go on though a member has not answered", SHARD + "maintenance/roll_call/mod.rs",
+     "Verdict::GoOn if is_complete", "Verdict::GoOn"),
+    ("any shelf goes on, not the best", SHARD + "maintenance/roll_call/verdict.rs",
+     "(*held, lot(slot, *node))", "(held.place, lot(slot, *node))"),
+    ("answer before the leader's disk has it", SHARD + "slots/acknowledgement.rs",
+     "(lacks_copies || lacks_disk)", "(lacks_copies || lacks_disk && false)"),
 ]
 
 # Who looks, and what tells after how much it noticed.

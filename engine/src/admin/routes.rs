@@ -204,6 +204,9 @@ pub(crate) const FORCE: &str = "force=true";
 const NO_MAJORITY: &str = "may only be cut off from this node, which sees no majority of the \
                            members: ask one that does, or say --force (?force=true) if it is gone";
 
+const AWAITED: &str = "may have writes on its disk that nobody else has, and slots wait for it: \
+                       start it, or see what `piccolo recover` would go on with";
+
 const NOT_DEAD: &str = "is not dead: let it leave, or, if it is gone, ask again when `piccolo \
                         members` shows it dead, some 5 s later, or up to some 25 s if several went \
                         at once";
@@ -220,6 +223,13 @@ fn remove(encoded: &str, query: Option<&str>, status: &Status, requests: &Reques
     let refusal = match member.map(|member| member.state) {
         Some(MemberState::Dead) if !status.majority && query != Some(FORCE) => {
             Some((StatusCode::CONFLICT, NO_MAJORITY))
+        }
+        Some(MemberState::Dead)
+            if query != Some(FORCE)
+                && status.disk.is_some()
+                && RecoveryReply::of(status).is_needed() =>
+        {
+            Some((StatusCode::CONFLICT, AWAITED))
         }
         Some(MemberState::Dead) => None,
         Some(MemberState::Left) => Some((StatusCode::CONFLICT, "has left already")),

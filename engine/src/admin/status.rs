@@ -205,6 +205,9 @@ pub struct NodeHealth {
     /// Whether it makes room at that limit, and refuses no write.
     #[serde(default)]
     pub evicts: bool,
+    /// Whether it keeps its keys on disk.
+    #[serde(default)]
+    pub has_data_dir: bool,
     /// Whether it reads its log.
     #[serde(default)]
     pub loading: bool,

@@ -55,6 +55,7 @@ impl Verdict {
     pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
         let mut findings = Vec::from_iter(outage(cluster, members));
         findings.extend(cluster.nodes.iter().filter_map(disk));
+        findings.extend(diskless(cluster));
         findings.extend(absences(cluster, members));
         findings.extend(cluster.nodes.iter().filter_map(memory));
         findings.extend(copies(cluster, members));
@@ -77,12 +78,20 @@ fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let loading = cluster.nodes.iter().filter(|node| node.loading).count();
     let text = if loading > 0 && (lost + unled > 0 || loading == cluster.nodes.len()) {
         "keys are still being read from disk: wait".to_owned()
+    } else if cluster.cluster.is_none()
+        && cluster.disk.as_ref().is_some_and(|disk| disk.log_bytes > 0)
+    {
+        format!("{} looks for the members that its directory names: wait", cluster.seen_by)
     } else if cluster.cluster.is_none() {
         format!(
             "{} has found no cluster: start the nodes that its --join names; if all of them say \
              this, give each --expect N",
             cluster.seen_by
         )
+    } else if lost > 0 && cluster.disk.is_some() {
+        let (slots, remedy) = (counted(lost as usize, "slot waits", "slots wait"), remedy(members));
+        let keys: u64 = cluster.nodes.iter().map(|node| node.keys_without_majority).sum();
+        format!("{slots} for every member, with {keys} keys on live nodes: {remedy}")
     } else if lost > 0 {
         let (slots, remedy) = (slots_have(lost), remedy(members));
         format!("{slots} lost most copies, and commands for their keys fail: {remedy}")
@@ -122,6 +131,18 @@ fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
     told.into_iter().map(|text| Grade::Degraded.since(text)).collect()
 }
 
+/// Nodes without a data directory beside others that have one.
+fn diskless(cluster: &ClusterReply) -> Option<Finding> {
+    let without = cluster.nodes.iter().filter(|node| !node.has_data_dir);
+    let names: Vec<String> = without.map(|node| node.name.clone()).collect();
+    (1..cluster.nodes.len()).contains(&names.len()).then(|| {
+        let who = names_and(&names, "has", "have");
+        Grade::Degraded.since(format!(
+            "{who} no --data-dir, so an outage may lose writes: give every node one"
+        ))
+    })
+}
+
 fn disk(node: &NodeHealth) -> Option<Finding> {
     let trouble = node.disk_trouble.map(|state| disk_in_words(&node.name, state));
     let loading = node.loading.then(|| format!("{} reads its log", node.name));
@@ -133,8 +154,12 @@ pub(super) fn disk_in_words(name: &str, state: DiskState) -> String {
     let how = match state {
         DiskState::Well => "is well",
         DiskState::Late => "is too slow, and writes wait for it: look at what else uses it",
-        DiskState::Full => "is full, and writes are refused: free some room, or delete keys",
-        DiskState::Failing => "fails, and writes are refused: the node's log says how",
+        DiskState::Full => {
+            "is full, and writes that it leads are refused: free some room, or delete keys"
+        }
+        DiskState::Failing => {
+            "fails, and writes that it leads are refused: the node's log says how"
+        }
     };
     format!("the disk of {name} {how}")
 }

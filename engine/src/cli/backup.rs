@@ -54,7 +54,12 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let copied = bytes(copied.map_err(|error| failed(target, error))?);
     let (name, target) = (&backup.node.name, target.display());
     let short = if backup.damage.is_some() { "; WHAT LAY BEHIND THE DAMAGE IS NOT" } else { "" };
+    let others = if backup.node.roster.expected().next().is_some() {
+        ", and each other member on its own backup: newer copies win"
+    } else {
+        ""
+    };
     writeln!(out, "{copied} of the log of {name} are checked and copied{short}")
-        .and_then(|()| writeln!(out, "to restore it, start a node on a copy of {target}"))
+        .and_then(|()| writeln!(out, "to restore it, start a node on a copy of {target}{others}"))
         .map_err(CliError::Output)
 }

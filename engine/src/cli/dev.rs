@@ -306,6 +306,13 @@ impl Cluster {
         )?;
         let cache = "config set maxmemory 100mb maxmemory-policy allkeys-lru";
         writeln!(out, "  redis-cli -p {} {cache}", first.client().port())?;
+        if let Some(path) = &self.flags.data_dir {
+            writeln!(
+                out,
+                "\nKeys are kept in {}; every node with a folder there is started.",
+                path.display()
+            )?;
+        }
         writeln!(out, "\nCtrl-C ends it.")?;
         out.flush()
     }

@@ -34,6 +34,9 @@ impl Backup {
                 break (node, reader);
             }
         };
+        if node.segments.is_empty() {
+            return Err(DiskError::Unused);
+        }
         let has_any = !reader.segments.is_empty();
         let damage = loop {
             match reader.next(source) {

@@ -44,7 +44,7 @@ pub enum DiskError {
     #[error("is not empty: name a new directory")]
     Occupied,
     /// No node has used it.
-    #[error("no node keeps its keys there: name the --data-dir of one")]
+    #[error("no node keeps its keys there: name the --data-dir of one, such as DIR/node-1")]
     Unused,
     /// A later version has written it.
     #[error("has format {0}, and this version reads up to {FORMAT}: run the one that wrote it")]

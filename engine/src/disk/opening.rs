@@ -9,6 +9,7 @@ use super::message::Lot;
 use super::node_file::NodeFile;
 use super::policy::SyncPolicy;
 use super::reader::Reader;
+use super::segment::SEGMENT_HEAD_BYTES;
 use super::space::segment_bytes;
 use super::writer::{Chain, Writer};
 
@@ -38,6 +39,11 @@ impl<D: Directory> Opening<D> {
     /// The cluster that the node was in, and with whom: none, if the directory is new.
     pub fn roster(&self) -> &Roster {
         &self.node.roster
+    }
+
+    /// Whether anything was ever written to its log.
+    pub fn has_entries(&self) -> bool {
+        self.reader.segments.iter().any(|found| found.bytes > SEGMENT_HEAD_BYTES as u64)
     }
 
     /// The next items of the log, for all shards; `None` at its end.

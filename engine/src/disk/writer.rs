@@ -200,6 +200,7 @@ impl<D: Directory> Writer<D> {
         self.write_roster()?;
         if !self.has_log() {
             self.look_due = now.moment + LOOK;
+            self.report.free_bytes = self.chain.directory.free_bytes()?;
             return Ok(());
         }
         self.end_sync(false)?;
@@ -229,8 +230,9 @@ impl<D: Directory> Writer<D> {
         let grown = self.chain.bytes().saturating_sub(self.report.log_bytes);
         if self.look_due <= now.moment || grown >= self.segment_bytes / EARLY_SHARE {
             self.look_due = now.moment + LOOK;
-            if let Some(data) = data_bytes {
-                self.look_at_space(data)?;
+            match data_bytes {
+                Some(data) => self.look_at_space(data)?,
+                None => self.report.free_bytes = self.chain.directory.free_bytes()?,
             }
         }
         Ok(())

@@ -30,6 +30,7 @@ const PROGRESS: Duration = Duration::from_secs(2);
 pub(super) struct LogThread {
     /// The one that was found at the start.
     pub(super) roster: Roster,
+    pub(super) had_entries: bool,
     pub(super) keeps: Keeps,
     pub(super) path: PathBuf,
     keeper: Arc<Keeper>,
@@ -59,8 +60,9 @@ impl LogThread {
         clock: Clock,
     ) -> std::io::Result<Self> {
         let (keeps, roster) = (directory.keeps, directory.opening.roster().clone());
-        let (bells, path) =
-            (if keeps == Keeps::Keys { bells } else { &[] }, directory.settings.path.clone());
+        let (path, had_entries) =
+            (directory.settings.path.clone(), directory.opening.has_entries());
+        let bells = if keeps == Keeps::Keys { bells } else { &[] };
         shared[0].log.bytes_to_read.set(directory.opening.reader.bytes());
         let lines = bells.iter().map(|bell| Arc::new(LogLine::new(bell.clone()))).collect();
         let keeper = Arc::new(Keeper {
@@ -76,7 +78,7 @@ impl LogThread {
         let thread = thread::Builder::new()
             .name("log-write".into())
             .spawn(move || own.run(directory, me))?;
-        Ok(Self { roster, keeps, path, keeper, thread })
+        Ok(Self { roster, had_entries, keeps, path, keeper, thread })
     }
 
     /// That of a shard, if keys are kept.

@@ -135,7 +135,7 @@ impl Reactor {
         let resolver = Resolver::new(seeds, bell.clone());
         let mut node = Node::new(node_config, gossip, now.moment);
         if let Some(log) = &wiring.log {
-            node.resume(&log.roster, now.moment);
+            node.resume(&log.roster, log.had_entries, now.moment);
         }
         node.set_seeds(&resolver.literal(), now.moment);
         let waiting = wiring.shards.iter().map(|_| VecDeque::new()).collect();

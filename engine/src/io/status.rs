@@ -106,7 +106,7 @@ pub(super) fn report(
     }
 }
 
-fn health(name: String, report: &Report, room: impl Fn(Database) -> Option<u64>) -> NodeHealth {
+fn health(member: &Member, report: &Report, room: impl Fn(Database) -> Option<u64>) -> NodeHealth {
     let led = Database::whole().zip(report.databases).filter(|(_, (keys, _))| *keys > 0);
     let databases = led.map(|(database, (keys, bytes))| WholeDatabase {
         number: database.number(),
@@ -115,7 +115,8 @@ fn health(name: String, report: &Report, room: impl Fn(Database) -> Option<u64>)
         room_bytes: room(database),
     });
     NodeHealth {
-        name,
+        name: member.name.clone(),
+        has_data_dir: member.has_disk(),
         ready: report.ready,
         slots_led: report.led.into(),
         slots_short_of_copies: report.short.into(),
@@ -146,8 +147,7 @@ fn nodes(node: &Node) -> Vec<NodeHealth> {
         let owners = node.wish().placement.owners(database.slot()?);
         owners.iter().filter_map(|owner| reports.get(owner)?.room()).min()
     };
-    live.filter_map(|member| Some(health(member.name.clone(), reports.get(&member.id)?, room)))
-        .collect()
+    live.filter_map(|member| Some(health(member, reports.get(&member.id)?, room))).collect()
 }
 
 /// The node as it is now, but for its keys.

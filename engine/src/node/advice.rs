@@ -69,8 +69,8 @@ pub(super) fn last_of_all(sole: usize, held: usize) -> Option<String> {
 /// Slots have no leader, and cannot go on without the members of these names.
 pub(super) fn awaited(names: &[String]) -> String {
     format!(
-        "{} waited for, and may hold the latest writes: start what is missing, or give it up with \
-         `piccolo recover`",
+        "{} waited for, and may hold later writes or serve elsewhere: start what is missing, or \
+         give it up with `piccolo recover`",
         names_and(names, "is", "are")
     )
 }
@@ -130,7 +130,8 @@ pub(super) fn foreign_seed(cluster: ClusterId, by: SocketAddr, keeps: Keeps) -> 
     let own = if keeps == Keeps::Nothing {
         ""
     } else {
-        ". This node's directory keeps it here: to join there, start it on an empty one"
+        ", on an empty directory. This node's directory keeps it here: never empty the one that has \
+         your keys"
     };
     format!(
         "--join names {by}, which is in {cluster:?}, not in this node's: if it belongs there, take \

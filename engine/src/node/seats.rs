@@ -69,6 +69,9 @@ impl Node {
                 weight: member.weight,
             });
         }
+        if seats.candidates.is_empty() {
+            seats.copies = usize::from(self.gossip.me().copies).clamp(1, VOTERS_MAX);
+        }
         seats
     }
 

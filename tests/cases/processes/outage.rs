@@ -172,6 +172,9 @@ fn a_machine_that_stays_away_is_waited_for_until_it_is_given_up() {
         is_known.then_some(()).ok_or(printed)
     });
     assert!(admin.get("/readyz").unwrap().1.contains("c is waited for"));
+    let (status, printed) =
+        run(Command::new(piccolo()).args(["remove", "c", "--admin", &admin.0.to_string()]));
+    assert!(!status.success(), "it is given up without a warning: {printed}");
     assert!(recover(&["--yes"]).ends_with("all slots are served\n"));
     assert_eq!(served(&cluster.nodes[1]).call(&["SET", "later", "1"]), Reply::ok());
     cluster.nodes[2].start();

@@ -2,6 +2,7 @@
 //! things that it does not look at.
 
 use piccolo_engine::disk::SyncPolicy;
+use piccolo_engine::disk::simulated::Disk;
 use piccolo_engine::node::{Keeps, Observed, Stop};
 use piccolo_gossip::Fatal;
 use piccolo_tests::cluster::Begin;
@@ -20,6 +21,17 @@ fn with_directories(seed: u64, nodes: usize, keeps: Keeps) -> World {
     world.run(SECOND);
     world.quiet_clients();
     world
+}
+
+/// Three nodes, and the disk of the first as it was when that was alone.
+fn grown_since_a_backup(seed: u64) -> (World, Disk) {
+    let mut world = with_directories(seed, 1, Keeps::Keys);
+    let backup = world.drive(0).disk.fork();
+    (1..3).for_each(|host| world.start(host, &Begin::Join(vec![0])));
+    world.busy_again();
+    world.settle(60 * SECOND);
+    world.quiet_clients();
+    (world, backup)
 }
 
 /// The power of all goes, and these are started again.
@@ -110,18 +122,52 @@ fn caches_that_keep_their_members_form_the_same_cluster_again() {
 #[test]
 fn a_backup_from_before_the_others_came_does_not_take_their_place() {
     for_seeds("a_backup_from_before_the_others_came_does_not_take_their_place", SEEDS, |seed| {
-        let mut world = with_directories(seed, 1, Keeps::Keys);
-        let backup = world.drive(0).disk.fork();
-        (1..3).for_each(|host| world.start(host, &Begin::Join(vec![0])));
-        world.busy_again();
-        world.settle(60 * SECOND);
-        world.quiet_clients();
+        let (mut world, backup) = grown_since_a_backup(seed);
         world.kill(0);
         (world.drive(0).disk, world.checkers.split) = (backup, true);
         world.start(0, &Begin::Create);
         world.run_until("it stops", 30 * SECOND, |world| {
             matches!(world.stops[..], [(0, Stop::Fatal(Fatal::Outdated { .. }))])
         });
+        world.start(0, &Begin::Join(vec![1]));
+        world.settle(60 * SECOND);
+        world.audit();
+        no_errors(&world);
+    });
+}
+
+#[test]
+fn beside_a_full_disk_the_others_restart_and_get_their_copies() {
+    for_seeds("beside_a_full_disk_the_others_restart_and_get_their_copies", SEEDS, |seed| {
+        let mut world = with_directories(seed, 3, Keeps::Keys);
+        world.drive(2).disk.leave_free(Some(10_000));
+        for hit in [&[1][..], &[0, 1, 2]] {
+            world.run(3 * SECOND);
+            for host in hit {
+                world.cut_power(*host);
+                world.start(*host, &Begin::Join(vec![0]));
+            }
+            world.settle(60 * SECOND);
+        }
+        world.audit();
+        no_errors(&world);
+    });
+}
+
+/// Whether it is back before them or behind them.
+#[test]
+fn after_an_outage_such_a_backup_replaces_nothing_on_the_disks_of_the_others() {
+    for_seeds("after_an_outage_such_a_backup_replaces_nothing", 0..2, |seed| {
+        let (mut world, backup) = grown_since_a_backup(seed);
+        outage(&mut world, &[]);
+        world.drive(0).disk = backup;
+        for host in if seed % 2 == 0 { [0, 1, 2] } else { [1, 2, 0] } {
+            world.start(host, &if host == 0 { Begin::Create } else { Begin::Join(vec![0]) });
+            world.run(3 * SECOND);
+        }
+        world.run_until("the others stop", 30 * SECOND, |world| world.running() == [0]);
+        outage(&mut world, &[1, 2]);
+        world.give_drive(0, Keeps::Keys, SyncPolicy::Always);
         world.start(0, &Begin::Join(vec![1]));
         world.settle(60 * SECOND);
         world.audit();

@@ -41,8 +41,8 @@ fn what_is_lost_is_said_before_anybody_is_given_up() {
         text,
         "ben is dead\n\
          300 slots are served now\n\
-         16000 slots have lost most copies, and would go on with what a live node has; writes that \
-         only the dead had are lost:\n\
+         16000 slots have lost most copies, and writes that only the dead had would be lost. Live \
+         nodes would go on with these:\n\
          \n\
          NODE  SLOTS  KEYS\n\
          anna  16000  77\n\

@@ -82,10 +82,13 @@ impl Durability {
         }
     }
 
-    /// Whether a message would acknowledge what has to be on disk first.
+    /// Whether a message would acknowledge what has to be on disk first. Beside a bad disk memory
+    /// has to do: else no slot that needs this vote could even change its voters.
     #[inline]
     pub(super) fn defers(&self, message: &SlotMessage) -> bool {
-        self.is_unsynced(message.slot) && matches!(message.body, Body::Ack { member: true, .. })
+        self.is_unsynced(message.slot)
+            && matches!(message.body, Body::Ack { member: true, .. })
+            && self.journal.trouble().is_none()
     }
 
     /// Says something once its slot is on disk as it is now. Beside a disk that is behind it says

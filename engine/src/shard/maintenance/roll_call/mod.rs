@@ -77,7 +77,10 @@ impl RollCalls {
     /// Looks at the next part of the slots.
     pub(super) fn look(&mut self, slots: &mut Slots, around: &mut Around, losses: &mut Losses) {
         let roll = &around.context.members.roll;
-        if roll.calls == Calls::Never {
+        let has_all = roll.others.is_empty()
+            && around.context.published().slots_sole.get() == slots.seats.len() as u64;
+        if roll.calls == Calls::Never || has_all {
+            self.calls.clear();
             return;
         }
         self.present =
@@ -110,7 +113,9 @@ impl RollCalls {
             Place::Shelf => is_complete || !is_led,
             _ if !is_complete => false,
             Place::Nowhere => {
-                !is_led && roll.others.iter().all(|node| lot(slot, *node) < lot(slot, me))
+                let yields =
+                    |node: &NodeId| lot(slot, *node) < lot(slot, me) || roll.unaware.contains(node);
+                !is_led && roll.others.iter().all(yields)
             }
             Place::Follower => {
                 !is_led
@@ -206,6 +211,10 @@ impl RollCalls {
         }
         let is_complete = call.has_answers_of(&around.context.members.roll.others);
         let (own, mut all) = (holding(slots, slot), std::mem::take(&mut call.answers));
+        // Who calls no roll draws no lot.
+        all.retain(|(node, held)| {
+            held.runs() || !around.context.members.roll.unaware.contains(node)
+        });
         all.push((me, own));
         let is_led = all.iter().any(|(_, held)| held.place == Place::Leader);
         (call.at, call.has_begun) = (now + if is_led { PATIENCE_LONG } else { PATIENCE }, false);
