@@ -68,7 +68,7 @@ impl Clients {
         session.has_sought_script = false;
         let terms = Terms { slot: Some(slot), only_reads: !call.command.is_write(), refusal: None };
         self.say(call.key, |reply| {
-            slots.run_plain_script(around, place, &text, &call.args, terms, reply)
+            slots.run_plain_script(around, place, &text, &call.args, terms, reply);
         });
         Some(())
     }
