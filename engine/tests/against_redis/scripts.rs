@@ -130,7 +130,12 @@ fn random_commands_in_several_databases_give_the_replies_of_redis() {
         EXEC|EXEC|EVAL redis.call('select',ARGV[1])return(redis.call('incr',ARGV[2])) 0 n k";
     play("databases", |random, is_whole| {
         if is_whole {
-            return if random.below(20) == 0 { words(["KEYS", "*"]) } else { draw(random) };
+            let mut drawn = if random.below(20) == 0 { words(["KEYS", "*"]) } else { draw(random) };
+            // No COPY leads out of a whole database.
+            if let Some(at) = drawn.windows(2).position(|pair| pair == words(["db", "0"])) {
+                drawn[at + 1] = b"16".to_vec();
+            }
+            return drawn;
         }
         let line = random.pick(&SPREAD.split('|').collect::<Vec<_>>());
         words(line.split(' ').map(|word| match word {
