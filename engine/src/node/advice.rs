@@ -130,8 +130,8 @@ pub(super) fn foreign_seed(cluster: ClusterId, by: SocketAddr, keeps: Keeps) -> 
     let own = if keeps == Keeps::Nothing {
         ""
     } else {
-        ", on an empty directory. This node's directory keeps it here: never empty the one that has \
-         your keys"
+        ", on an empty directory. This node's directory keeps it here: never empty the one that \
+         has your keys"
     };
     format!(
         "--join names {by}, which is in {cluster:?}, not in this node's: if it belongs there, take \
