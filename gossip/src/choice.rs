@@ -101,7 +101,7 @@ impl Gossip {
         }
     }
 
-    fn choice_wait(&self) -> Duration {
+    pub(crate) fn choice_wait(&self) -> Duration {
         self.config.create_wait / CHOICES_PER_WAIT
     }
 

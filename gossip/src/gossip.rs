@@ -122,6 +122,8 @@ pub struct Gossip {
     pub(crate) trials: Trials,
     /// The cluster that this node wants into, before it is in one.
     pub(crate) choice: Option<Choice>,
+    /// Parts of a welcome that have come before the first, and whose.
+    pub(crate) early: (NodeId, Vec<Member>),
     /// The cluster of its last life, until it is in it again; and whether it was alone there.
     pub(crate) resumption: Option<Resumption>,
     pub(crate) resumed_alone: bool,
@@ -189,6 +191,7 @@ impl Gossip {
             founding: Founding::default(),
             trials: Trials::default(),
             choice: None,
+            early: Default::default(),
             resumption: None,
             resumed_alone: false,
             foreign: Foreign::default(),

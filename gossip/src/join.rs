@@ -156,14 +156,21 @@ impl Gossip {
         self.send(to, id, Body::Refuse(why), Vec::new());
     }
 
-    /// Takes in that a cluster let us in.
+    /// Takes in a part of the table of a member that lets us in. We enter once we know that member:
+    /// else newcomers that know only each other could take themselves for the whole cluster.
     pub(crate) fn welcomed(
         &mut self,
         now: Moment,
         by: NodeId,
         cluster: ClusterId,
-        members: Vec<Member>,
+        mut members: Vec<Member>,
     ) {
+        let (sender, early) = std::mem::take(&mut self.early);
+        members.extend(early.into_iter().filter(|_| sender == by).take(self.config.members_max));
+        if !members.iter().any(|member| member.id == by) {
+            self.early = (by, members);
+            return self.timers.set_at_latest(Timer::Join, now + self.choice_wait());
+        }
         self.enter(now, cluster);
         self.merge(now, by, members, Source::Table);
         self.rumors.add(&self.name, self.id);
@@ -203,4 +210,20 @@ pub(crate) fn common(a: (u16, u16), b: (u16, u16)) -> Option<(u16, u16)> {
 pub(crate) fn newcomer(from: NodeId, name: &str, updates: &[Member]) -> Option<Member> {
     let claim = updates.first().filter(|claim| claim.id == from && claim.name == name)?;
     (claim.state < State::Suspect).then(|| claim.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::tests::{member, seeking};
+
+    /// Three of 2000 simulated clusters had a newcomer begin slots anew that the creator served.
+    #[test]
+    fn nobody_is_in_before_it_knows_who_let_it_in() {
+        let mut gossip = seeking("c");
+        gossip.welcomed(Moment(0), NodeId(1), ClusterId(7), vec![member("b", 2)]);
+        assert_eq!(gossip.cluster(), ClusterId::NONE);
+        gossip.welcomed(Moment(0), NodeId(1), ClusterId(7), vec![member("a", 1)]);
+        assert_eq!((gossip.cluster(), gossip.members().count()), (ClusterId(7), 3));
+    }
 }
