@@ -36,7 +36,7 @@ def test_an_export_brings_everything_back(rest, node):
 
 def test_a_file_from_windows_is_read_however_it_is_cut(rest):
     text = b'\xef\xbb\xbf{"key":"a","value":"1"}\r\n\r\n{"key":"a","value":"2"}'
-    for body in (text, (bytes([byte]) for byte in text)):
+    for body in (text, text[:3] + b"\r\n" + text[3:], (bytes([byte]) for byte in text)):
         assert rest.ask("POST", "/v1/bulk", body).json["imported"] == 2
         assert rest.get("a").body == b"2"
 
@@ -45,6 +45,7 @@ def test_a_file_that_cannot_be_read_is_told_why(rest):
     for body, named in [
         (LINE.decode().encode("utf-16"), "UTF-16"),
         (gzip.compress(LINE), "gzip"),
+        (b'{"key":"k","value":"v","expires_at_ms":1900000000}', "these are seconds"),
         (LINE.replace(b"1", b"\xfc"), "not UTF-8"),
         (b"[" + LINE.strip() + b"]", "one on each line"),
         (b"x" * (87 * MIB), "at most 86 MiB"),

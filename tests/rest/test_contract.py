@@ -113,6 +113,7 @@ def walk_bad_requests(contract, rest):
 
 def walk_limits(contract, node):
     with Gateway(node, "--body-timeout=1", "--body-bytes-max=1k") as rest:
+        assert rest.ask("POST", "/", ["SET", "k", "v" * 2000]).status == 413
         contract.ask_all(rest, Host="elsewhere.example")
         for length in (1, 100 * MIB):
             contract.ask_all(rest, body=None, Content_Length=length)

@@ -22,7 +22,8 @@ impl Service {
         mut request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
-        let body = self.document(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
+        let bytes_max = DOCUMENT_BYTES_MAX.min(self.body_bytes_max as usize);
+        let body = self.document(request.body_mut(), bytes_max).await?;
         let call = Call::of(shape, request.headers(), &body)?;
         let mut share = self.budget.share();
         let replies = self.execute(Key::in_first(&call.key), &call.commands, &mut share).await?;

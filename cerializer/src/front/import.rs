@@ -9,6 +9,7 @@ use super::body::{WHOLE_BYTES_MAX, piece, refused};
 use super::inbound::Inbound;
 use super::service::Service;
 use crate::http::envelope::json;
+use crate::http::json::BYTE_ORDER_MARK;
 use crate::http::operation::Operation;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
@@ -74,7 +75,8 @@ impl Import<'_> {
     async fn store_lines(&mut self, text: &[u8]) -> Result<(), Problem> {
         let mut operations = Vec::new();
         for line in text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end) {
-            match (!line.is_empty()).then(|| item::line(line, self.keep_existing)) {
+            let is_blank = line.is_empty() || line == BYTE_ORDER_MARK;
+            match (!is_blank).then(|| item::line(line, self.keep_existing)) {
                 Some(Ok(operation)) => operations.push(operation),
                 blank_or_bad => {
                     self.store(&std::mem::take(&mut operations)).await?;

@@ -156,6 +156,10 @@ impl<'a> Item<'a> {
     /// The moment goes before the span: what has expired since its export stays away.
     fn expiry(&mut self) -> Result<Option<Expiry>, String> {
         match (self.expires_at_ms.take(), self.ttl_ms.take()) {
+            // Taken as it stands it would delete the key.
+            (Some(1_000_000_000..10_000_000_000), _) => {
+                Err("expires_at_ms: these are seconds, write milliseconds".to_owned())
+            }
             (Some(at @ 1..), _) => Ok(Some(Expiry::AtMs(at as u64))),
             (Some(_), _) => Err("expires_at_ms: write milliseconds since 1970".to_owned()),
             (None, Some(ms @ 1..=TTL_MS_MAX)) => Ok(Some(Expiry::InMs(ms))),

@@ -12,7 +12,8 @@ use super::base64;
 use super::problem::{Kind, Problem};
 
 /// What editors on Windows put in front of UTF-8.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// What some programs begin a file of UTF-8 with.
+pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Characters of the parser's message at most: it quotes what it has found.
 const MESSAGE_CHARS_MAX: usize = 300;
