@@ -5,7 +5,8 @@
             unless it calls a command of a type that there is not
   examples  the programs of tests/clients/applications, which check their results
   changes   those again and again, and 50 threads that count under a lock, while a node joins,
-            one leaves and one is killed
+            one leaves and one is killed; then each suite again and again through the same. A test
+            that meets the kill may see UNKNOWN or a key end in the pause: it is named, and repeated
 
 Installs from PyPI and npm into --folder. PHP is Debian's: see `tools` in tests/run.
 
@@ -13,10 +14,12 @@ Installs from PyPI and npm into --folder. PHP is Debian's: see `tools` in tests/
 """
 
 import argparse
+import functools
 import os
 import re
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from xml.etree import ElementTree
@@ -44,6 +47,8 @@ NODE_PACKAGES = (
     *("redlock@4.2.0", "rate-limit-redis@6.0.1", "rate-limiter-flexible@11.6.2", "redis@4.7.1"),
     *("ioredis@5.11.1", "express@5.3.0", "express-rate-limit@8.7.6"),
 )
+# Tests of one suite that a failover may disturb.
+DISTURBED_MAX = 2
 OTHER_TYPE = re.compile(r"(?:unknown command|from script:) '(\w+)'.*Values are strings here")
 
 
@@ -81,16 +86,28 @@ def outcomes(python, tree, arguments, port):
     }
 
 
+@functools.cache
+def passing_on_redis(python, tree, package):
+    with redis_server() as (_, port):
+        theirs = outcomes(python, tree, SUITES[package], port)
+    return [test for test, wrong in theirs.items() if wrong is None]
+
+
+def wrong_of(tests, ours):
+    """Those that have failed, but not for want of a type."""
+    return [test for test in tests if ours[test] is not None and not OTHER_TYPE.search(ours[test])]
+
+
 def suites(args, python, nodes, goals):
     for package, arguments in SUITES.items():
         tree = source(python, package, args.folder)
         nodes[0].connect().call("FLUSHALL")
-        with redis_server() as (_, port), ThreadPoolExecutor() as pool:
-            theirs = pool.submit(outcomes, python, tree, arguments, port)
+        with ThreadPoolExecutor() as pool:
+            theirs = pool.submit(passing_on_redis, python, tree, package)
             ours = outcomes(python, tree, arguments, nodes[0].ports["client"])
-        due = [test for test, wrong in theirs.result().items() if wrong is None]
+        due = theirs.result()
         failed = {test: ours[test] for test in due if ours[test] is not None}
-        wrong = [test for test, said in failed.items() if not OTHER_TYPE.search(said)]
+        wrong = wrong_of(due, ours)
         lacking = {name.upper() for said in failed.values() for name in OTHER_TYPE.findall(said)}
         told = f"{len(due)} of {len(ours)} pass on redis-server, {len(due) - len(failed)} here"
         told += f"; {len(failed) - len(wrong)} need {' '.join(sorted(lacking))}" if lacking else ""
@@ -121,7 +138,51 @@ def examples(_, python, nodes, goals):
                 goals.holds(f"with_symfony.php on {server}", ended.returncode == 0)
 
 
+def leave(args, node):
+    command = [args.piccolo, "leave", f"--admin=127.0.0.1:{node.ports['admin']}"]
+    subprocess.run(command, check=True, stdout=subprocess.PIPE)
+
+
+def suite_through_changes(args, python, package, nodes, goals):
+    first, leaver, victim = nodes
+    tree, killed = source(python, package, args.folder), threading.Event()
+    due = passing_on_redis(python, tree, package)
+
+    def run(tests, *more):
+        first.connect().call("FLUSHALL")
+        ours = outcomes(python, tree, [*SUITES[package], *more], first.ports["client"])
+        wrong = wrong_of(tests, ours)
+        for test in wrong:
+            print(f"{test}: {ours[test][-600:]}", file=sys.stderr)
+        return wrong
+
+    def change(newcomer):
+        settle([*nodes, newcomer])
+        leave(args, leaver)
+        settle([first, victim, newcomer])
+        killed.set()
+        victim.kill()
+
+    with joining(first) as newcomer, ThreadPoolExecutor() as pool:
+        changing, runs, wrong, disturbed = pool.submit(change, newcomer), 0, [], []
+        while not (runs and changing.done()):
+            failed, runs = run(due), runs + 1
+            (disturbed if killed.is_set() else wrong).extend(failed)
+        changing.result()
+        wrong += run(disturbed, "--last-failed") if disturbed else []
+    told = f"{runs} runs through the changes, {len(wrong)} tests fail, {len(disturbed)} repeated"
+    goals.holds(f"{package}: {told}", due and not wrong and len(disturbed) <= DISTURBED_MAX)
+
+
 def changes(args, python, nodes, goals):
+    examples_through_changes(args, python, nodes, goals)
+    for package in SUITES:
+        # Suites empty all databases, so each has a cluster of its own.
+        with cluster(args.piccolo, 3) as own:
+            suite_through_changes(args, python, package, own, goals)
+
+
+def examples_through_changes(args, python, nodes, goals):
     first, leaver, victim = nodes
     port, pipe = first.ports["client"], subprocess.PIPE
     counting = [python, PROGRAMS / "counting.py", str(port)]
@@ -146,8 +207,7 @@ def changes(args, python, nodes, goals):
 
     with joining(first) as newcomer:
         meanwhile("a node joins", lambda: settle([*nodes, newcomer]))
-        leave = [args.piccolo, "leave", f"--admin=127.0.0.1:{leaver.ports['admin']}"]
-        meanwhile("one leaves", lambda: subprocess.run(leave, check=True, stdout=pipe))
+        meanwhile("one leaves", lambda: leave(args, leaver))
         settle([first, victim, newcomer])
         meanwhile("one is killed", victim.kill)
         for database, counter in counters.items():
