@@ -1,4 +1,4 @@
-//! Builds the two functions that raise errors of Luau, which Rust cannot.
+//! Builds the functions that raise errors of Luau, which Rust cannot.
 
 fn main() {
     println!("cargo::rerun-if-changed=src/luau/raise.c");

@@ -1,5 +1,8 @@
 //! The first line of a script, if it begins with `#!`.
 
+/// Lets scripts on other keys run meanwhile, as those of other shards do anyway.
+const UPSTASH_FLAG: &str = "allow-key-locking";
+
 /// What a script says about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Header {
@@ -31,7 +34,7 @@ impl Header {
                 match flag {
                     "no-writes" => header.only_reads = true,
                     "allow-oom" => header.ignores_memory = true,
-                    "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                    "allow-stale" | "no-cluster" | "allow-cross-slot-keys" | UPSTASH_FLAG => {}
                     _ => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
                 }
             }

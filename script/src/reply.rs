@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 
-use crate::luau::{MEMORY_BYTES_MAX, Stack, Value};
+use crate::luau::{HEAP_BYTES_MAX, Stack, Value};
 use crate::number::{general, leading, truncated};
 use crate::run::{DEPTH_MAX, Raise, Run};
 
@@ -36,7 +36,7 @@ pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [
             for number in 1..=integer()? {
                 stack.push(Value::Number(number as f64));
                 rest =
-                    push_reply(stack, rest).filter(|_| stack.memory_bytes() <= MEMORY_BYTES_MAX)?;
+                    push_reply(stack, rest).filter(|_| stack.memory_bytes() <= HEAP_BYTES_MAX)?;
                 stack.put();
             }
         }

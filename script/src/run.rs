@@ -1,6 +1,6 @@
 //! One run of a script: whom it calls, what it has set, and why it must end.
 
-use crate::luau::{MEMORY_BYTES_MAX, Stack};
+use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, Stack};
 
 /// Calls, returns and rounds of loops between two questions whether time is up. A short script
 /// never asks, and one step may take milliseconds.
@@ -104,7 +104,7 @@ impl<'a> Run<'a> {
 
     /// A step of a loop in Rust, which has so many bytes of its own.
     pub(crate) fn go_on(&mut self, stack: &Stack, bytes: usize) -> Result<(), Raise> {
-        if bytes.max(stack.memory_bytes()) > MEMORY_BYTES_MAX {
+        if bytes > MEMORY_BYTES_MAX || stack.memory_bytes() > HEAP_BYTES_MAX {
             self.end = Some(STARVED.to_owned());
         }
         if self.step() { Err(Raise::End) } else { Ok(()) }

@@ -60,14 +60,36 @@ end
 -- Time is looked at between calls, so that none of them may take hours.
 local function ascending(one, other) return one < other end
 
+-- A call from one native function to another is not seen.
+local function seen(callback)
+    return function(one, other) return (callback(one, other)) end
+end
+
 function tables.sort(list, order)
-    sort(list, order or ascending)
+    sort(list, order and seen(order) or ascending)
+end
+
+for _, name in ipairs({ "foreach", "foreachi" }) do
+    local walk = tables[name]
+    tables[name] = function(list, visit) return walk(list, seen(visit)) end
+end
+
+-- These read any count of strings as numbers. If that takes too long, it does so here first.
+for name, library in pairs({ max = numbers, min = numbers, char = strings, format = strings }) do
+    local native = library[name]
+    library[name] = function(...)
+        if select("#", ...) > 8 then
+            for _, argument in pairs({ ... }) do tonumber(argument) end
+        end
+        return native(...)
+    end
 end
 
 for _, name in ipairs({ "find", "gmatch", "gsub", "match" }) do
     local search = strings[name]
     strings[name] = function(text, pattern, ...)
-        if type(text) == "string" and type(pattern) == "string" and #text * #pattern > 2 ^ 31 then
+        local are_strings = type(text) == "string" and type(pattern) == "string"
+        if are_strings and #text * (#pattern - 32) > 2 ^ 28 then
             error("the pattern is too long for a string of this length", 2)
         end
         return search(text, pattern, ...)

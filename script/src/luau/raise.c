@@ -6,7 +6,7 @@ typedef struct lua_State lua_State;
 /* How `Control` in state.rs begins. */
 struct entries {
     int (*call)(lua_State *);
-    int (*must_end)(lua_State *);
+    int (*must_end)(lua_State *, int may_collect);
 };
 
 /* How Luau's own struct begins. */
@@ -27,10 +27,22 @@ int piccolo_call(lua_State *state) {
     return results;
 }
 
-void piccolo_interrupt(lua_State *state, int collector) {
-    if (collector < 0 && lua_callbacks(state)->userdata->must_end(state)) {
+static inline void end_if_due(lua_State *state, int may_collect) {
+    if (lua_callbacks(state)->userdata->must_end(state, may_collect)) {
         lua_rawcheckstack(state, 1);
         lua_pushnil(state);
         lua_error(state);
     }
+}
+
+void piccolo_interrupt(lua_State *state, int collector) {
+    if (collector < 0) {
+        end_if_due(state, 1);
+    }
+}
+
+/* Luau narrows the frame for this call: a collection might shrink the stack below its true end. */
+void piccolo_step(lua_State *state, void *about) {
+    (void)about;
+    end_if_due(state, 0);
 }

@@ -7,6 +7,12 @@ use std::ptr;
 
 use mlua_sys as ffi;
 
+/// Bytes of code up to which constants are folded. That takes time and memory by the square of the
+/// length, outside all limits.
+const OPTIMIZED_BYTES_MAX: usize = 8 << 10;
+/// Bytes of a string that spells a number at most: one call may read very many.
+const NUMBER_BYTES_MAX: usize = 512;
+
 /// The stack of a thread of Luau.
 ///
 /// What every call below relies on: the thread lives, nobody else uses it meanwhile, memory is not
@@ -100,6 +106,9 @@ impl Stack {
 
     /// The number at a place, or that which a string there spells.
     pub(crate) fn number(&self, place: usize) -> Option<f64> {
+        if matches!(self.at(place), Value::Text(text) if text.len() > NUMBER_BYTES_MAX) {
+            return None;
+        }
         let mut is_one = 0;
         // SAFETY: the index is valid, and the value stays what it is.
         let number = unsafe { ffi::lua_tonumberx(self.0, self.index(place)?, &raw mut is_one) };
@@ -224,6 +233,9 @@ impl Stack {
         let changing = [c"KEYS".as_ptr(), c"ARGV".as_ptr(), ptr::null()];
         let mut options = ffi::lua_CompileOptions::default();
         (options.mutableGlobals, options.debugLevel) = (changing.as_ptr(), name.is_some().into());
+        options.optimizationLevel = (code.len() <= OPTIMIZED_BYTES_MAX).into();
+        // Behind a statement `--!optimize` is a comment like any other.
+        let code = &[b"do end ", code].concat();
         // SAFETY: the list ends in a null and outlives the call. Only what the compiler has made is
         // loaded, and both catch their own errors.
         let status = unsafe {

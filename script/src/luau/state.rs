@@ -11,8 +11,14 @@ use mlua_sys as ffi;
 
 use super::stack::{Stack, Value};
 
-/// Bytes that the values and the compiled scripts of one machine take at most.
+/// Bytes that the values and the compiled scripts of one machine may need.
 pub const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// Bytes at which garbage is collected, to see what is needed.
+const COLLECTED_BYTES: usize = MEMORY_BYTES_MAX / 4 * 5;
+/// Bytes with garbage at most: Luau cannot collect amid an allocation.
+pub(crate) const HEAP_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+/// While a block is longer, each instruction is a step: one on a long string takes milliseconds.
+const SHORT_BYTES_MAX: usize = 128 << 10;
 /// Arguments of a function in Rust at most. Luau raises an error at a million values of one call.
 const ARGUMENTS_MAX: usize = 500_000;
 /// What `malloc` would give.
@@ -21,6 +27,7 @@ const ALIGNMENT: usize = 16;
 unsafe extern "C-unwind" {
     fn piccolo_call(thread: *mut ffi::lua_State) -> c_int;
     fn piccolo_interrupt(thread: *mut ffi::lua_State, collector: c_int);
+    fn piccolo_step(thread: *mut ffi::lua_State, about: *mut ffi::lua_Debug);
 }
 
 /// Whom code that runs comes back to.
@@ -29,7 +36,7 @@ pub(crate) trait Guest {
     /// its results; `None` raises the last value.
     fn call(&mut self, function: usize, stack: &mut Stack) -> Option<usize>;
 
-    /// Asked at every call, return and round of a loop.
+    /// Asked at every call, return and round of a loop; beside long values at every instruction.
     fn must_end(&mut self) -> bool;
 }
 
@@ -44,11 +51,27 @@ pub(crate) struct State {
 #[repr(C)]
 struct Control {
     call: unsafe extern "C" fn(*mut ffi::lua_State) -> c_int,
-    must_end: unsafe extern "C" fn(*mut ffi::lua_State) -> c_int,
+    must_end: unsafe extern "C" fn(*mut ffi::lua_State, c_int) -> c_int,
     /// Points to a `&mut dyn Guest` while code in Lua runs, and is taken out while the guest does.
     guest: Cell<Option<NonNull<c_void>>>,
     bytes: Cell<usize>,
     is_starved: Cell<bool>,
+    long_blocks: Cell<usize>,
+    /// Those of the state, while it lives.
+    callbacks: Cell<Option<NonNull<ffi::lua_Callbacks>>>,
+}
+
+impl Control {
+    /// Has each instruction be a step for as long as there is a long block.
+    fn count_long(&self, old_bytes: usize, new_bytes: usize) {
+        let [old, new] = [old_bytes, new_bytes].map(|bytes| usize::from(bytes > SHORT_BYTES_MAX));
+        let blocks = self.long_blocks.get() + new - old;
+        self.long_blocks.set(blocks);
+        if let Some(callbacks) = self.callbacks.get() {
+            // SAFETY: the state lives, and Luau lets its callbacks be changed while it runs.
+            unsafe { (*callbacks.as_ptr()).debugstep = (blocks > 0).then_some(piccolo_step) };
+        }
+    }
 }
 
 // SAFETY: Luau keeps nothing per thread, and all that points into a state lies in it.
@@ -57,8 +80,9 @@ unsafe impl Send for State {}
 impl State {
     /// One with the libraries of Luau.
     pub(crate) fn new() -> Self {
-        let (guest, bytes, is_starved) = Default::default();
-        let control = Box::new(Control { call, must_end, guest, bytes, is_starved });
+        let (guest, bytes, is_starved, long_blocks, callbacks) = Default::default();
+        let control =
+            Box::new(Control { call, must_end, guest, bytes, is_starved, long_blocks, callbacks });
         let control = NonNull::from(Box::leak(control));
         // SAFETY: the control outlives the state, and refuses no memory while it has no guest.
         unsafe {
@@ -66,6 +90,8 @@ impl State {
             let callbacks = ffi::lua_callbacks(thread);
             (*callbacks).userdata = control.as_ptr().cast();
             (*callbacks).interrupt = Some(piccolo_interrupt);
+            control.as_ref().callbacks.set(NonNull::new(callbacks));
+            ffi::lua_singlestep(thread, 1);
             ffi::luaL_openlibs(thread);
             Self { stack: Stack::of(thread), control }
         }
@@ -119,6 +145,7 @@ impl State {
 
 impl Drop for State {
     fn drop(&mut self) {
+        self.control().callbacks.set(None);
         // SAFETY: neither is used again, and the control came from a box.
         let control = unsafe {
             ffi::lua_close(self.stack.thread());
@@ -161,9 +188,15 @@ unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
     unsafe { with_guest(thread, run) }.unwrap_or(0)
 }
 
-unsafe extern "C" fn must_end(thread: *mut ffi::lua_State) -> c_int {
-    let ask =
-        |guest: &mut dyn Guest, control: &Control| control.is_starved.get() || guest.must_end();
+unsafe extern "C" fn must_end(thread: *mut ffi::lua_State, may_collect: c_int) -> c_int {
+    let ask = |guest: &mut dyn Guest, control: &Control| {
+        if control.bytes.get() > COLLECTED_BYTES && may_collect != 0 && !control.is_starved.get() {
+            // SAFETY: the thread waits for this, and the guest is taken out.
+            unsafe { Stack::of(thread) }.collect();
+            control.is_starved.set(control.bytes.get() > MEMORY_BYTES_MAX);
+        }
+        control.is_starved.get() || guest.must_end()
+    };
     // SAFETY: Luau calls with a thread of the state.
     unsafe { with_guest(thread, ask) }.unwrap_or(false).into()
 }
@@ -180,13 +213,14 @@ unsafe extern "C" fn allocate(
     let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT);
     let (Ok(old), Ok(new)) = (layout(old_bytes), layout(new_bytes)) else { return ptr::null_mut() };
     let bytes = control.bytes.get() - old_bytes + new_bytes;
-    if bytes > MEMORY_BYTES_MAX && new_bytes > old_bytes {
+    if bytes > HEAP_BYTES_MAX && new_bytes > old_bytes {
         control.is_starved.set(true);
         if control.guest.get().is_some() {
             return ptr::null_mut();
         }
     }
     control.bytes.set(bytes);
+    control.count_long(old_bytes, new_bytes);
     // SAFETY: Luau tells the size with which it got a block, and zero for none.
     let moved = unsafe {
         match (old_bytes, new_bytes) {
