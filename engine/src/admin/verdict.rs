@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use serde::Serialize;
 
 use super::health::ClusterReply;
-use super::status::{DiskState, MemberState, MemberStatus, NodeHealth};
+use super::status::{DiskState, MemberState, MemberStatus, NodeHealth, WholeDatabase};
 use crate::plural::{counted, names_and};
 
 /// Percent of `--max-memory` from which on an operator should know: writes are refused at 100.
@@ -58,6 +58,8 @@ impl Verdict {
         findings.extend(diskless(cluster));
         findings.extend(absences(cluster, members));
         findings.extend(cluster.nodes.iter().filter_map(memory));
+        let caches = cluster.nodes.iter().filter(|node| node.evicts);
+        findings.extend(caches.flat_map(|node| &node.databases).filter_map(room));
         findings.extend(copies(cluster, members));
         findings.extend(readiness(cluster));
         if cluster.moves.paused {
@@ -172,6 +174,17 @@ fn memory(node: &NodeHealth) -> Option<Finding> {
         Grade::Degraded.since(format!(
             "{name} uses {percent} % of its --max-memory, and refuses writes at 100: raise it, \
              delete keys, or set --evict"
+        ))
+    })
+}
+
+fn room(database: &WholeDatabase) -> Option<Finding> {
+    let WholeDatabase { number, bytes, room_bytes, .. } = *database;
+    let percent = bytes.saturating_mul(100).checked_div(bytes.saturating_add(room_bytes?))?;
+    (percent >= MEMORY_PERCENT_HIGH).then(|| {
+        Grade::Degraded.since(format!(
+            "database {number} uses {percent} % of its room and is never evicted; at 100 its nodes \
+             refuse writes to every database: raise --max-memory, or delete keys"
         ))
     })
 }

@@ -2,13 +2,17 @@
 
 use piccolo_schema::database::Database;
 
-use crate::resp::number;
+use super::spec::{Command, Place};
+use crate::resp::{Args, number};
+
+pub(crate) const OLD_MEMBER: &str = "ERR a member of the cluster runs a version that has no \
+     scripts, and database 0 alone. Nothing was changed; upgrade every node first.";
 
 pub(crate) const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
      give them one {hashtag}, or use one of the databases 16 to 31, each of which is one slot";
 
-const APART: &str = "CROSSSLOT Each of the databases 16 to 31 lies in a slot of its own: one \
-     command or script reaches across the databases 0 to 15 alone";
+const APART: &str = "CROSSSLOT Each of the databases 16 to 31 lies in a slot of its own: MOVE, \
+     COPY and a script's SELECT work only among the databases 0 to 15";
 
 /// The database that an argument names.
 pub(crate) fn named(text: &[u8]) -> Result<Database, &'static str> {
@@ -19,4 +23,14 @@ pub(crate) fn named(text: &[u8]) -> Result<Database, &'static str> {
 /// The same, if each key has there the slot that it has in another.
 pub(super) fn beside(other: Database, text: &[u8]) -> Result<Database, &'static str> {
     Some(named(text)?).filter(|named| named.slot() == other.slot()).ok_or(APART)
+}
+
+/// Whether a command is about scripts, or names another database than the first.
+pub(crate) fn are_needed(command: &Command, args: &Args<'_>) -> bool {
+    let is_number = |word: &[u8]| matches!(word, [b'1'..=b'9', ..]);
+    match command.place {
+        Place::Script(_) | Place::Texts(_) => true,
+        Place::Across(_) => args.iter().skip(1 + command.keys.last as usize).any(is_number),
+        _ => false,
+    }
 }

@@ -5,7 +5,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
 use super::script::{Scripts, Terms};
-use super::{Command, Given, Place, in_slot};
+use super::{Command, Given, Place, databases, in_slot};
 use crate::keyspace::Keyspace;
 use crate::resp::parse::{Limits, Parsed, Parser};
 use crate::resp::reply::{REPLY_BYTES_MAX, Reply};
@@ -34,6 +34,8 @@ pub(crate) struct Execution<'a> {
     pub(crate) body: &'a [u8],
     /// What a command gets that needs memory, if there is none.
     pub(crate) refusal: Option<&'static str>,
+    /// Whether all members know databases. An asker that does not cannot have looked.
+    pub(crate) has_databases: bool,
     /// Memory for arguments.
     pub(crate) spans: &'a mut Vec<Span>,
     pub(crate) scripts: &'a mut Scripts,
@@ -120,7 +122,7 @@ impl Execution<'_> {
         keyspace: &mut Keyspace<'_>,
         reply: &mut Reply<'_>,
     ) -> usize {
-        let Self { slot, body, refusal, ref mut spans, ref mut scripts } = *self;
+        let Self { slot, body, refusal, has_databases, ref mut spans, ref mut scripts } = *self;
         let Ok(Parsed::Command { end, .. }) = Parser::new(Limits::default()).next(body, at, spans)
         else {
             reply.error("ERR malformed request");
@@ -136,6 +138,9 @@ impl Execution<'_> {
         };
         match (command, refusal) {
             (Some(command), Some(text)) if command.needs_memory() => reply.error(text),
+            (Some(command), _) if !has_databases && databases::are_needed(command, &args) => {
+                reply.error(databases::OLD_MEMBER);
+            }
             (Some(command @ Command { place: Place::Script(Given::Text), .. }), _) => {
                 let terms = Terms { slot: Some(slot), only_reads: !command.is_write(), refusal };
                 scripts.run(args.get(1), &args, terms, keyspace, reply);

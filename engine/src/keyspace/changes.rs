@@ -6,8 +6,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 
 use super::{Key, Keyspace};
-use crate::store::Entry;
 use crate::store::record::{Patch, Record};
+use crate::store::{Entry, Tables};
 
 /// Bytes of a value from which on those who follow are told only what has changed in it.
 const PATCHED_BYTES_MIN: usize = 256;
@@ -46,9 +46,9 @@ impl Changes {
 }
 
 impl Keyspace<'_> {
-    /// Bytes of all that the slot holds.
+    /// Bytes of all that the slot holds, and of what this execution has cleared and not yet freed.
     pub fn slot_bytes(&self) -> usize {
-        self.tables.bytes()
+        self.tables.bytes() + self.cleared.iter().flatten().map(Tables::bytes).sum::<usize>()
     }
 
     /// Bytes of the records of this execution so far, if anybody wants them.

@@ -85,3 +85,35 @@ fn without_time_no_script_is_even_compiled() {
     node.shard.set_script_time(ScriptTime { max: Duration::ZERO, clock: None });
     assert_eq!(node.told("EVAL ( 0\nSCRIPT LOAD (\n").0.matches("turned off").count(), 2);
 }
+
+#[test]
+fn neither_flushdb_nor_a_transaction_lets_scripts_write_more() {
+    let write = "redis.call('setrange', KEYS[1], 2e7, 'x')";
+    let flushing = format!("EVAL \"for i = 1, 3 do {write} redis.call('flushdb') end\" 1 k\n");
+    let three = ["a", "b", "c"].map(|key| format!("EVAL \"{write}\" 1 {key}\n")).concat();
+    for (lines, refused) in [(flushing, 1), (format!("MULTI\n{three}EXEC\n"), 1), (three, 0)] {
+        assert_eq!(told(&format!("SELECT 16\n{lines}")).0.matches("32 MiB").count(), refused);
+    }
+}
+
+#[test]
+fn garbage_is_no_need_but_a_reply_is() {
+    let mut node = Node::new(None);
+    node.told("SETRANGE k 10000000 x\n");
+    let mut run = |text: &str| node.told(&format!("EVAL \"{text}\" 1 k\n")).0;
+    let reads = "local t = {} for i = 1, 20 do t[i % 4] = redis.call('getrange', 'k', i, -1) end";
+    assert_eq!(run(reads), "$-1\n");
+    assert!(run(&format!("redis.call('mget'{})", ", 'k'".repeat(7))).contains("64 MiB"));
+}
+
+#[test]
+fn the_flag_of_upstash_is_taken() {
+    assert_eq!(told("EVAL \"#!lua flags=allow-key-locking\\nreturn 1\" 0\n").0, ":1\n");
+}
+
+#[test]
+fn a_first_key_that_is_drawn_is_told_the_way_out() {
+    let set = |tag| told(&format!("EVAL \"redis.call('set', '{tag}' .. math.random(), 1)\" 0\n")).0;
+    assert!(set("r").contains("depends on chance"));
+    assert_eq!(set("{r}"), "$-1\n");
+}

@@ -1,7 +1,7 @@
 //! Scripts and databases on real nodes.
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use piccolo_client::{Database, Options};
 
@@ -88,6 +88,34 @@ fn wild_scripts_are_ended_and_told_why() {
         );
     }
     assert!(node.running().resident_bytes_peak() < 600 << 20);
+}
+
+#[test]
+fn long_work_without_a_loop_is_ended_too() {
+    let node = alone("scripts-straight", &["--script-time-max", "100"]);
+    let mut client = node.connect();
+    let values = "local a, t, c = ('1'):rep(4e6), {} local b = a .. 1 \
+        for i = 1, 7000 do t[i] = a end";
+    let folded = format!("local a = '{}' c = `{}`", "x".repeat(500_000), "{a}".repeat(2200));
+    for (work, why) in [
+        (folded.as_str(), "Error compiling"),
+        (&"c = tonumber(a) ".repeat(5000), TIME),
+        (&"c = a < b ".repeat(10_000), TIME),
+        (&format!("coroutine.wrap(function() {} end)()", "c=a+a ".repeat(1200)), TIME),
+        ("table.sort(t, math.fmod)", TIME),
+        ("table.sort(t, math.randomseed)", "number expected"),
+        ("table.foreach(t, function() c = -a end)", TIME),
+        ("math.max(unpack(t))", TIME),
+        ("('%g'):rep(7000):format(unpack(t))", TIME),
+        ("bit.bor(unpack(t))", "number expected"),
+        ("a:find('[' .. ('b'):rep(500) .. '1]*c')", "pattern is too long"),
+    ] {
+        let began = Instant::now();
+        let said = client.call(&["EVAL", &format!("--!optimize 2\n{values} {work}"), "0"]).text();
+        assert!(said.contains(why) || said.contains(TIME), "{work:.80}: {said}");
+        assert!(began.elapsed() < LIMIT / 3, "{work:.80}");
+    }
+    assert!(node.running().resident_bytes_peak() < 300 << 20);
 }
 
 #[test]
@@ -178,5 +206,31 @@ fn a_whole_database_may_fill_its_node_and_is_never_evicted() {
         }
         assert!((900..1060).contains(&taken), "{policy}: {taken} values of 16 kB");
         assert_eq!(whole.call(&["DBSIZE"]), Reply::Integer(taken));
+        let mut key = 0;
+        until(LIMIT, "who is refused is told why", || {
+            key += 1;
+            let said = cache.call(&["SET", &key.to_string(), &value]).text();
+            let why = if policy == "noeviction" { "have keys evicted" } else { "16 to 31" };
+            said.contains(why).then_some(()).ok_or(said)
+        });
     }
+}
+
+#[test]
+fn a_cache_refuses_nothing_while_a_whole_database_fits() {
+    let flags = ["--max-memory", "16m", "--evict", "allkeys-lru"];
+    let fill = |node: &Node, database, keys: u32| {
+        let (mut client, value) = (selected(node, database), "v".repeat(10_000));
+        for key in 0..keys {
+            let reply = client.call(&["SET", &key.to_string(), &value]);
+            assert_eq!(reply, Reply::ok(), "key {key} of database {database}");
+        }
+    };
+    let node = alone("scripts-crowded", &flags);
+    fill(&node, "16", 1000);
+    fill(&node, "0", 3000);
+    let cluster = Cluster::start("scripts-crowded-cluster", 3, &flags);
+    cluster.settle();
+    fill(&cluster.nodes[0], "1", 1400);
+    fill(&cluster.nodes[0], "16", 900);
 }

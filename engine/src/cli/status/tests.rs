@@ -1,6 +1,6 @@
 use super::*;
 use crate::admin::Status;
-use crate::admin::status::{DiskState, MovesHealth};
+use crate::admin::status::{DiskState, MovesHealth, WholeDatabase};
 use crate::cli::tests::{ask, healthy, node};
 
 /// The exit code and the text.
@@ -30,6 +30,11 @@ fn each_state_has_its_word_and_its_exit_code() {
     let cache =
         |s: &mut Status| (s.nodes[1].memory_limit_bytes, s.nodes[1].evicts) = (3 << 20, true);
     check(cache, 0, "OK: all is well\n\n");
+    let crowded = |s: &mut Status| {
+        let full = WholeDatabase { number: 16, keys: 1, bytes: 80, room_bytes: Some(0) };
+        (s.nodes[1].databases, s.nodes[1].evicts) = (vec![full], true);
+    };
+    check(crowded, 3, "DEGRADED: database 16 uses 100 %");
     let alone = |s: &mut Status| {
         s.members.remove(0);
         s.nodes[1].slots_short_of_copies = 16384;

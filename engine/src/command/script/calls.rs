@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use piccolo_schema::ids::Slot;
-use piccolo_script::{Header, Host};
+use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
 
 use super::timer::Timer;
 use crate::command::bad_argument::BadArgument;
@@ -20,6 +20,8 @@ pub(super) const KEPT_BYTES: usize = 64 << 10;
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 const OTHER_SLOT: &str = "ERR Script attempted to access keys that do not hash to the same slot: \
      give them one {hashtag}, or use one of the databases 16 to 31, each of which is one slot";
+const UNSTEADY: &str = "ERR Script declares no keys, and its first one depends on chance or time: \
+     declare it, give it a fixed {hashtag}, or use one of the databases 16 to 31";
 
 /// What a script may do.
 #[derive(Clone, Copy, Debug)]
@@ -74,35 +76,48 @@ impl Buffers {
 }
 
 /// What one run of a script reaches.
-pub(super) struct Calls<'a, 'k> {
+pub(super) struct Reach<'a, 'k> {
     pub(super) keyspace: &'a mut Keyspace<'k>,
     pub(super) terms: Terms,
     pub(super) timer: &'a mut Timer,
     pub(super) draws: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
-    pub(super) buffers: &'a mut Buffers,
-    /// Of the slot before the script's first write, once there was one.
-    pub(super) bytes_before: Option<usize>,
+    /// Of the slot before the first write of this script, or of another of its transaction.
+    pub(super) bytes_before: &'a mut Option<usize>,
+    pub(super) has_written: bool,
+    /// Whether it has declared or used a key of its slot.
+    pub(super) is_placed: bool,
     /// The slot of its first key, if that was looked for.
     pub(super) wanted: Option<Slot>,
 }
 
-impl Host for Calls<'_, '_> {
+/// What a script runs in.
+pub(super) struct Calls<'r, 'a, 'k> {
+    pub(super) reach: &'r mut Reach<'a, 'k>,
+    pub(super) buffers: &'r mut Buffers,
+}
+
+impl Host for Calls<'_, '_, '_> {
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
-        let mut buffers = std::mem::take(self.buffers);
+        let Self { reach, buffers } = self;
         buffers.begin(words);
         let reply = &mut Reply::new(&mut buffers.reply, resp3);
-        if let Err(text) = self.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
+        if let Err(text) = reach.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
             reply.error(&text);
         }
-        *self.buffers = buffers;
-        &self.buffers.reply
+        &buffers.reply
     }
 
     fn knows(&self, name: &[u8]) -> bool {
         registry::find(name).is_some()
     }
 
+    fn end(&mut self) -> Option<String> {
+        self.reach.end()
+    }
+}
+
+impl Reach<'_, '_> {
     fn end(&mut self) -> Option<String> {
         if self.wanted.is_some() || self.gauges.is_killed() {
             return Some(KILLED.to_owned());
@@ -111,13 +126,11 @@ impl Host for Calls<'_, '_> {
             self.gauges.overdue.set(self.gauges.overdue.get() + 1);
             let millis = self.timer.time.max.as_millis();
             let fate =
-                self.bytes_before.map_or("It has written nothing", |_| "What it wrote stays");
+                if self.has_written { "What it wrote stays" } else { "It has written nothing" };
             format!("ERR Script ended: it ran longer than {millis} ms (--script-time-max). {fate}.")
         })
     }
-}
 
-impl Calls<'_, '_> {
     fn execute(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), Cow<'static, str>> {
         use SessionCommand as C;
         let command = registry::resolve(args).map_err(|refuse| refused(&refuse, args.get(0)))?;
@@ -128,6 +141,8 @@ impl Calls<'_, '_> {
                 self.check_keys(command, args)?;
                 if command.is_write() {
                     self.check_write(command, args)?;
+                } else if args.len() > 2 && command.name == "mget" {
+                    self.check_values(args)?;
                 }
                 in_slot::run(command, args, self.draws, self.keyspace, reply);
             }
@@ -145,10 +160,23 @@ impl Calls<'_, '_> {
 
     fn check_keys(&mut self, command: &Command, args: &Args<'_>) -> Result<(), &'static str> {
         let database = self.keyspace.database();
-        let mut homes = command.keys(args.len()).map(|index| database.home(args.get(index)));
-        let Some(other) = homes.find(|home| Some(*home) != self.terms.slot) else { return Ok(()) };
-        self.wanted = self.terms.slot.is_none().then_some(other);
-        Err(OTHER_SLOT)
+        for home in command.keys(args.len()).map(|index| database.home(args.get(index))) {
+            if Some(home) != self.terms.slot {
+                self.wanted = self.terms.slot.is_none().then_some(home);
+                return Err(if self.is_placed { OTHER_SLOT } else { UNSTEADY });
+            }
+            self.is_placed = true;
+        }
+        Ok(())
+    }
+
+    /// A reply is made before Lua sees its length, and may have one value many times.
+    fn check_values(&mut self, args: &Args<'_>) -> Result<(), &'static str> {
+        let bytes_of = |key| self.keyspace.entry_bytes(self.keyspace.key(key));
+        if args.iter().skip(1).filter_map(bytes_of).sum::<usize>() > MEMORY_BYTES_MAX {
+            return Err("ERR Script asks for more than 64 MiB of values at once.");
+        }
+        Ok(())
     }
 
     /// As in Redis, a script that has written is not stopped half way because memory is full.
@@ -160,15 +188,16 @@ impl Calls<'_, '_> {
             return Err(BadArgument::TooLong.to_string().into());
         }
         let bytes = self.keyspace.slot_bytes();
-        let written = |before| self.keyspace.recorded_bytes().max(bytes.saturating_sub(before));
-        match (self.bytes_before, self.terms.refusal) {
-            (None, Some(text)) if command.needs_memory() => Err(text.into()),
-            (None, _) if !self.gauges.begin_writing() => Err(KILLED.into()),
-            (Some(before), _) if command.needs_memory() && written(before) > WRITTEN_BYTES_MAX => {
+        let before = *self.bytes_before.get_or_insert(bytes);
+        let written = self.keyspace.recorded_bytes().max(bytes.saturating_sub(before));
+        match (self.has_written, self.terms.refusal) {
+            (false, Some(text)) if command.needs_memory() => Err(text.into()),
+            (false, _) if !self.gauges.begin_writing() => Err(KILLED.into()),
+            _ if command.needs_memory() && written > WRITTEN_BYTES_MAX => {
                 Err("ERR Script has written 32 MiB, and may write no more.".into())
             }
             _ => {
-                self.bytes_before.get_or_insert(bytes);
+                self.has_written = true;
                 Ok(())
             }
         }

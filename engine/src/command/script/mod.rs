@@ -6,6 +6,7 @@ pub(crate) mod timer;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
 use piccolo_script::{Input, Machine};
@@ -14,7 +15,7 @@ use crate::keyspace::Keyspace;
 use crate::measures::scripts::ScriptGauges;
 use crate::resp::{Args, Reply, number};
 pub(crate) use calls::Terms;
-use calls::{Buffers, Calls, KEPT_BYTES};
+use calls::{Buffers, Calls, KEPT_BYTES, Reach};
 use texts::{Name, Texts};
 use timer::Timer;
 
@@ -30,6 +31,8 @@ pub(crate) struct Scripts {
     /// Made for the first script.
     machine: Option<Machine>,
     gauges: Arc<ScriptGauges>,
+    /// Of the slot before the first write of a script in this execution.
+    bytes_before: Option<usize>,
     buffers: Buffers,
     reply: Vec<u8>,
 }
@@ -64,6 +67,13 @@ impl Scripts {
         (self.texts, self.machine) = (Texts::default(), None);
         self.gauges.texts.set(0);
         self.gauges.bytes.set(0);
+    }
+
+    /// Ends an execution, whose scripts share their limits. Returns how long they have run.
+    #[inline]
+    pub(crate) fn conclude(&mut self) -> Duration {
+        self.bytes_before = None;
+        self.timer.restart()
     }
 
     /// Runs a text with the keys and arguments of an EVAL, and replies. One that was begun in no
@@ -101,24 +111,26 @@ impl Scripts {
         keyspace: &mut Keyspace<'_>,
         resp3: bool,
     ) -> Result<Option<Slot>, String> {
-        let Self { timer, draws, machine, gauges, buffers, reply, .. } = self;
+        let Self { timer, draws, machine, gauges, buffers, bytes_before, reply, .. } = self;
         let keys = declared_keys(args.get(2), args.len())?;
         let script = started(machine, draws, timer)?.load(text)?;
         let (terms, word) = (terms.under(script.header)?, |index| args.get(index));
+        let is_placed = !keys.is_empty();
         let input =
             Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
-        let mut calls = Calls {
+        let mut reach = Reach {
             keyspace,
             terms,
             timer,
             draws,
             gauges,
-            buffers,
-            bytes_before: None,
+            bytes_before,
+            has_written: false,
+            is_placed,
             wanted: None,
         };
-        script.run(input, &mut calls, reply);
-        Ok(calls.wanted)
+        script.run(input, &mut Calls { reach: &mut reach, buffers }, reply);
+        Ok(reach.wanted)
     }
 }
 

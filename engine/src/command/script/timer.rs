@@ -40,7 +40,7 @@ impl Timer {
 
     /// Begins anew, and returns how long scripts have run since the last time.
     #[inline]
-    pub(crate) fn restart(&mut self) -> Duration {
+    pub(super) fn restart(&mut self) -> Duration {
         self.began = None;
         std::mem::take(&mut self.spent)
     }

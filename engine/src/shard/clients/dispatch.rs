@@ -14,7 +14,7 @@ use super::invocation::{Fate, Invocation};
 use super::redirect::misplaced_command;
 use super::session::Door;
 use super::sweeps::{sweep_kind, swept_slots};
-use crate::command::databases::SEVERAL_SLOTS;
+use crate::command::databases::{self, SEVERAL_SLOTS};
 use crate::command::spec::Flags;
 use crate::command::{Command, Place, SessionCommand, Sweep};
 use crate::measures::calls::{CallResult, OTHER};
@@ -172,7 +172,7 @@ impl Clients {
         }
         let (door, database) = (session.door, session.next_database());
         let is_queued = session.transaction.is_some() && !ends_transaction(command);
-        if !around.context.members.have_databases() && call.needs_databases() {
+        if !around.context.members.have_databases() && databases::are_needed(command, &call.args) {
             return self.deny(key, &ClusterError::OldMember.to_string());
         }
         let slot =

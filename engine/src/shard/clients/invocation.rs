@@ -56,16 +56,4 @@ impl Invocation<'_> {
     ) -> Option<Slot> {
         super::batch::slot_of_all(keys, database, &self.args).map(|(slot, _)| slot)
     }
-
-    /// Whether it is about scripts, or names another database than the first.
-    pub(super) fn needs_databases(&self) -> bool {
-        let is_number = |word: &[u8]| matches!(word, [b'1'..=b'9', ..]);
-        match self.command.place {
-            Place::Script(_) | Place::Texts(_) => true,
-            Place::Across(_) => {
-                self.args.iter().skip(1 + self.command.keys.last as usize).any(is_number)
-            }
-            _ => false,
-        }
-    }
 }

@@ -34,10 +34,7 @@ pub(crate) enum ClusterError {
     )]
     NotServed(Slot),
     /// A member would misread it.
-    #[error(
-        "ERR a member of the cluster runs a version that has no scripts, and database 0 alone. \
-         Nothing was changed; upgrade every node first."
-    )]
+    #[error("{}", crate::command::databases::OLD_MEMBER)]
     OldMember,
     /// A request of so many bytes does not fit into a frame.
     #[error(

@@ -211,7 +211,7 @@ impl Eviction {
     }
 
     /// Begins anew to look for victims.
-    fn look_afresh(&mut self) {
+    pub(super) fn look_afresh(&mut self) {
         (self.in_vain, self.seen) = (0, Seen::default());
         (self.is_barren, self.again) = (false, None);
     }

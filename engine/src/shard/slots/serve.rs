@@ -150,13 +150,14 @@ impl Slots {
         }
         let (slot, refusal) =
             (self.slot_at(place), self.refusal(around, place, database, body.len()));
+        let has_databases = around.context.members.have_databases();
         let mut spans = std::mem::take(&mut self.scratch.spans);
         let awaited = self.change(around, place, |keyspace, scripts| {
             keyspace.select(database);
-            Execution { slot, body, refusal, spans: &mut spans, scripts }
+            Execution { slot, body, refusal, has_databases, spans: &mut spans, scripts }
                 .run(kind, keyspace, reply);
         });
-        self.allowance.spend_time(self.scripts.timer.restart());
+        self.allowance.spend_time(self.scripts.conclude());
         self.scratch.keep_spans(spans);
         awaited
     }
@@ -175,7 +176,7 @@ impl Slots {
             scripts.run(text, args, terms, keyspace, reply);
         });
         debug_assert!(awaited.is_none(), "it is not plain");
-        self.allowance.spend_time(self.scripts.timer.restart());
+        self.allowance.spend_time(self.scripts.conclude());
     }
 
     /// Runs a script that declares no keys, up to its first one, whose slot is returned: it has
@@ -192,7 +193,7 @@ impl Slots {
         let mut keyspace =
             Keyspace::new(&mut nothing, context.hasher, context.now.wall, Version::ZERO, None);
         let slot = self.scripts.run(text, args, terms, &mut keyspace, reply);
-        self.allowance.spend_time(self.scripts.timer.restart());
+        self.allowance.spend_time(self.scripts.conclude());
         slot
     }
 
@@ -271,14 +272,15 @@ impl Slots {
 mod tests {
     use std::time::Duration;
 
+    use piccolo_schema::ids::NodeId;
     use piccolo_schema::link::Fetch;
     use piccolo_schema::time::{Moment, Now};
 
     use super::*;
     use crate::resp::value;
     use crate::shard::mesh::work::Address;
-    use crate::shard::task;
     use crate::shard::testing::{NOBODY, Said, leader, said_on_link, serve, work};
+    use crate::shard::{Members, PeerView, task};
 
     /// Its client has been told that its fate is unknown: it is not executed behind its back.
     #[test]
@@ -294,6 +296,18 @@ mod tests {
         };
         assert_eq!(keys_after(now.moment), 0);
         assert_eq!(keys_after(now.moment + Duration::from_millis(1)), 1);
+    }
+
+    /// It could not read the change, and would lose all else that is in it.
+    #[test]
+    fn an_old_member_cannot_have_a_key_copied_to_another_database() {
+        let mut shard = leader(Now::default());
+        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
+        shard.around.context.members = Members { peers, ..Members::default() }.into();
+        let unit = [&[&b"SET"[..], b"k", b"v"][..], &[b"COPY", b"k", b"k", b"DB", b"2"]];
+        let body = unit.map(task::command).concat();
+        serve(&mut shard, NOBODY, &work(b"k", RequestKind::Unit, &body));
+        assert_eq!(shard.around.context.counters.tally.led(), 1);
     }
 
     /// A frame that the peer does not take would end the link, with what others asked on it.

@@ -27,6 +27,9 @@ pub(super) const COMMAND_LOOKS_MAX: usize = 256;
 /// Percent of its limit beyond which a node that evicts is taken to have nothing left to evict.
 const OVERFULL_PERCENT: u32 = 110;
 
+/// Percent of its limit that a node may hold while other leaders make room for a whole database.
+const AWAITING_PERCENT: u32 = 150;
+
 const NEVER_EVICTED: &str = "OOM command not allowed when used memory > 'maxmemory'. The \
      databases 16 to 31 are never evicted: raise that, or delete keys";
 
@@ -62,7 +65,11 @@ impl Slots {
         {
             return Some(NEVER_FITS);
         }
-        self.refuses(around, place, bytes).then_some(OUT_OF_MEMORY)
+        if self.eviction.is_barren && is_relief_due(&around.context) {
+            // What is written now can be evicted.
+            self.eviction.look_afresh();
+        }
+        self.refuses(around, place, bytes).then(|| why_full(&around.context))
     }
 
     /// Whether what is never evicted fills a node that has the slot at `place`. Else it would grow
@@ -70,6 +77,7 @@ impl Slots {
     fn is_beyond_relief(&self, context: &Context, place: usize) -> bool {
         let mut voters = self.seats[place].group.iter().flat_map(|group| &group.config().voters);
         voters.any(|id| context.members.full.get(id) > Some(&OVERFULL_PERCENT))
+            && !is_relief_due(context)
             || context.is_full()
                 && Shared::lasting_bytes(&context.shared) > context.memory.node_bytes_max
     }
@@ -82,18 +90,18 @@ impl Slots {
             return true;
         }
         if !around.context.is_full() || self.eviction.is_barren {
-            return self.eviction.is_barren;
+            return !self.makes_room(&around.context);
         }
         let surplus = self.eviction.surplus(&around.context);
         if !self.eviction.is_far_above(&around.context) {
             self.evict(around, surplus.min(2 * bytes), COMMAND_LOOKS_MAX);
-            return self.eviction.is_barren;
+            return !self.makes_room(&around.context);
         }
         // A short command can make a long value, and few may be evicted by some policies: memory
         // would grow while they are looked for.
         let mut freed = self.evict(around, surplus, STEP_LOOKS_MAX);
         if !around.context.memory.policy.is_volatile() {
-            return self.eviction.is_barren;
+            return !self.makes_room(&around.context);
         }
         while freed < bytes && self.eviction.is_far_above(&around.context) {
             match self.evict(around, bytes - freed, STEP_LOOKS_MAX) {
@@ -157,7 +165,7 @@ impl Slots {
         {
             return Some(NEVER_FITS);
         }
-        self.lacks_room_for(context, command, slot, args).then_some(OUT_OF_MEMORY)
+        self.lacks_room_for(context, command, slot, args).then(|| why_full(context))
     }
 
     fn lacks_room_for(
@@ -185,7 +193,7 @@ impl Slots {
         queue: &[Queued],
     ) -> Option<&'static str> {
         let of_disk = queue.iter().find_map(|queued| self.disk_refusal(context, queued.command));
-        of_disk.or(self.lacks_room_for_any(context, queue).then_some(OUT_OF_MEMORY))
+        of_disk.or(self.lacks_room_for_any(context, queue).then(|| why_full(context)))
     }
 
     /// A node that has handed its leads over passes all commands on, however its own disk is.
@@ -210,7 +218,7 @@ impl Slots {
     }
 
     fn makes_room(&self, context: &Context) -> bool {
-        context.memory.policy.evicts() && !self.eviction.is_barren
+        context.memory.policy.evicts() && (!self.eviction.is_barren || is_relief_due(context))
     }
 
     fn is_short_at(&self, context: &Context, slot: Slot) -> bool {
@@ -221,6 +229,29 @@ impl Slots {
             Destination::Nowhere => false,
         }
     }
+}
+
+/// Whether whole databases have crowded out what is led here, and yet fit: all else can be evicted,
+/// and its leaders do so in a moment.
+#[cold]
+fn is_relief_due(context: &Context) -> bool {
+    let Context { memory, shared, members, .. } = context;
+    let room = memory.least_shard_bytes.saturating_mul(context.shards.into());
+    let held: u64 = shared.iter().map(|shard| shard.bytes.get()).sum();
+    let percent = (held * 100).checked_div(memory.node_bytes_max as u64).unwrap_or(0);
+    memory.policy.evicts()
+        && !memory.policy.is_volatile()
+        && (room / 100..=room).contains(&Shared::lasting_bytes(shared))
+        && percent <= AWAITING_PERCENT.into()
+        && members.full.values().all(|percent| *percent <= AWAITING_PERCENT)
+}
+
+/// Advises to evict, unless that is done and cannot help.
+#[cold]
+fn why_full(context: &Context) -> &'static str {
+    let Context { memory, shared, .. } = context;
+    let is_crowded_out = Shared::lasting_bytes(shared) > memory.node_bytes_max / 2;
+    if memory.policy.evicts() && is_crowded_out { NEVER_EVICTED } else { OUT_OF_MEMORY }
 }
 
 fn is_short_anywhere(context: &Context) -> bool {
