@@ -22,7 +22,7 @@ use crate::patience::Patience;
 use crate::probe::Probing;
 use crate::reject::Reject;
 use crate::report::Report;
-use crate::resumption::Resumption;
+use crate::roster::Resumption;
 use crate::seal::{Keys, Seal};
 use crate::stats::Stats;
 use crate::suspicion::Suspicions;
