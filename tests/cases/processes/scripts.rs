@@ -1,13 +1,13 @@
 //! Scripts and databases on real nodes.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use piccolo_client::{Database, Options};
 
 use crate::harness::process::{folder, piccolo, run_well};
 use crate::harness::resp::command;
-use crate::harness::{Client, Cluster, Node, Reply, until};
+use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const TIME: &str = "ran longer than";
@@ -110,10 +110,10 @@ fn long_work_without_a_loop_is_ended_too() {
         ("bit.bor(unpack(t))", "number expected"),
         ("a:find('[' .. ('b'):rep(500) .. '1]*c')", "pattern is too long"),
     ] {
-        let began = Instant::now();
+        let began = Stopwatch::start();
         let said = client.call(&["EVAL", &format!("--!optimize 2\n{values} {work}"), "0"]).text();
         assert!(said.contains(why) || said.contains(TIME), "{work:.80}: {said}");
-        assert!(began.elapsed() < LIMIT / 3, "{work:.80}");
+        assert!(began.passed() < LIMIT / 3, "{work:.80}");
     }
     assert!(node.running().resident_bytes_peak() < 300 << 20);
 }
