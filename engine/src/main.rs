@@ -4,8 +4,8 @@
 use std::io::{Stdout, Write};
 use std::process::ExitCode;
 
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
 use piccolo_engine::allocator::Allocator;
 use piccolo_engine::cli::{self, Cli, CliError, Command, dev, terminal};
 use piccolo_engine::config::{Config, ServeFlags, Settings};
@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         Command::Import(flags) => cli::import::run(&flags, &mut out).map_err(CliError::Import),
         Command::Leave(flags) => cli::leave::run(&flags, &mut out),
         Command::Remove(flags) => cli::remove::run(&flags, &mut out),
+        Command::Manual(manual) => return manual.run(Cli::command()),
     })
 }
 
@@ -84,15 +85,15 @@ fn serve(flags: ServeFlags, out: &mut Stdout) -> ExitCode {
         Ok(config) => config,
         Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
     };
-    if print_config {
-        return done(write!(out, "{}", config.to_toml()).map_err(CliError::Output));
-    }
     logger::start(config.log_level);
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let misspelt = Settings::misspelt(names);
     if !misspelt.is_empty() {
         // No error: whoever starts containers puts names of its own there.
         log::warn!("no setting is called {}: misspelt?", misspelt.join(", "));
+    }
+    if print_config {
+        return done(write!(out, "{}", config.to_toml()).map_err(CliError::Output));
     }
     match piccolo_engine::io::serve(&config) {
         Ok(()) => ExitCode::SUCCESS,

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use clap_complete::Shell;
+use piccolo_program::manual::Manual;
 
 use crate::bench::plan::{ANSWER_LIMIT, Length, Plan};
 use crate::clock::{MILLISECOND, SECOND};
@@ -36,11 +36,8 @@ pub(crate) enum Command {
     Verify(VerifyFlags),
     /// Runs the same load on several targets in turn, and prints medians and ratios
     Compare(CompareFlags),
-    /// Prints a script that completes these commands
-    Completions {
-        /// The shell it is for: bash, zsh or fish
-        shell: Shell,
-    },
+    #[command(flatten)]
+    Manual(Manual),
 }
 
 /// Flags of `run`.

@@ -66,7 +66,7 @@ pub fn run() -> ExitCode {
             verify::run(&flags, &mut out)
         }
         Command::Compare(flags) => compare::run(&flags, &mut out),
-        Command::Completions { shell } => completions(shell, &mut out),
+        Command::Manual(manual) => return manual.run(Cli::command()),
     })
 }
 
@@ -97,13 +97,5 @@ fn bench_once(plan: &Plan, format: Format, out: &mut dyn Write) -> Result<(), Lo
 fn print_json(value: &impl Serialize, out: &mut dyn Write) -> Result<(), LoadError> {
     serde_json::to_writer_pretty(&mut *out, value).map_err(std::io::Error::from)?;
     writeln!(out)?;
-    Ok(())
-}
-
-fn completions(shell: clap_complete::Shell, out: &mut dyn Write) -> Result<(), LoadError> {
-    // Into memory first: clap panics if its writer fails, and a pipe may be closed.
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "loadgen", &mut script);
-    out.write_all(&script)?;
     Ok(())
 }

@@ -12,6 +12,16 @@ pub fn fail(program: &str, message: &str, code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
+/// Prints all that the `program` was asked for.
+pub fn print(program: &str, text: impl AsRef<[u8]>) -> ExitCode {
+    match std::io::stdout().write_all(text.as_ref()) {
+        Ok(()) => ExitCode::SUCCESS,
+        // `cerializer --help | head -1` is no error.
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+        Err(error) => fail(program, &format!("cannot print: {error}"), 1),
+    }
+}
+
 /// Writes to standard error. If that is closed, as in `piccolo members 2>&1 | head -0`, nobody is
 /// there to be told, and the exit code says enough.
 pub fn say(text: &str) {

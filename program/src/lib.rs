@@ -5,6 +5,7 @@
 //! * [`config_file`]: the configuration file.
 //! * [`exit`]: errors of one line, and exit codes.
 //! * [`logger`]: lines on standard error.
+//! * [`manual`]: man pages, and completions for shells.
 //! * [`open_files`]: the limit of open files.
 #![forbid(unsafe_code)]
 
@@ -12,5 +13,6 @@ pub mod byte_count;
 pub mod config_file;
 pub mod exit;
 pub mod logger;
+pub mod manual;
 pub mod open_files;
 pub mod value;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser};
 use log::LevelFilter;
 use piccolo_program::byte_count::ByteCount;
+use piccolo_program::manual::Manual;
 use piccolo_program::value::{address, level, whole};
 
 use super::value::byte_count;
@@ -24,6 +25,9 @@ pub struct Flags {
     /// Print the settings in effect as TOML, and end
     #[arg(long)]
     pub print_config: bool,
+    /// What to write in place of serving.
+    #[command(subcommand)]
+    pub manual: Option<Manual>,
 }
 
 /// Settings as given, before anything is checked. `docs/guide/rest.md` has them all.

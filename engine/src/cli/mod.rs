@@ -34,6 +34,7 @@ mod units;
 use std::ffi::OsStr;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use piccolo_program::manual::Manual;
 
 use crate::config::ServeFlags;
 
@@ -92,6 +93,9 @@ pub enum Command {
     /// Strings are copied with their times to live, and replace keys of the same names. Keys of
     /// other types and databases are counted and left out. The source is only read.
     Import(import::ImportFlags),
+    /// Completions and man pages.
+    #[command(flatten)]
+    Manual(Manual),
 }
 
 /// Whom to ask, and how to show the answer.

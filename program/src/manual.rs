@@ -1,0 +1,50 @@
+//! Man pages and completions, made from the command line so that they cannot differ from it.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Command, Subcommand, ValueHint};
+use clap_complete::Shell;
+
+use crate::exit::{fail, print};
+
+/// The commands by which each program describes itself.
+#[derive(Subcommand, Debug, Clone, PartialEq, Eq)]
+pub enum Manual {
+    /// Print a script by which a shell completes commands and flags
+    Completions {
+        /// The shell it is for
+        #[arg(ignore_case = true)]
+        shell: Shell,
+    },
+    /// Write man pages, one for each command
+    Man {
+        /// Where to, such as /usr/local/share/man/man1
+        #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
+        folder: PathBuf,
+    },
+}
+
+impl Manual {
+    /// Writes what was asked for about the `program`, or says why it cannot.
+    pub fn run(self, mut program: Command) -> ExitCode {
+        let name = program.get_name().to_owned();
+        match self {
+            Self::Completions { shell } => {
+                // Into memory first: clap panics if its writer fails, and a pipe may be closed.
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut program, &name, &mut script);
+                print(&name, script)
+            }
+            Self::Man { folder } => fs::create_dir_all(&folder)
+                .and_then(|()| clap_mangen::generate_to(program, &folder))
+                .map_or_else(
+                    |error| {
+                        fail(&name, &format!("cannot write to {}: {error}", folder.display()), 1)
+                    },
+                    |()| ExitCode::SUCCESS,
+                ),
+        }
+    }
+}
