@@ -10,11 +10,11 @@ use hyper::{Request, StatusCode};
 use piccolo_schema::kv::{Op, Scan};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
+use super::activity::Activity;
 use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, no_answer, refused};
 use super::inbound::Inbound;
 use super::representation::facts;
 use super::service::Service;
-use super::watch::Watch;
 use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Body, Pieces, Reply, whole};
@@ -35,7 +35,7 @@ struct Export {
     /// Not handed to the client yet.
     text: Vec<u8>,
     client: mpsc::Sender<io::Result<Bytes>>,
-    watch: Rc<Watch>,
+    activity: Rc<Activity>,
     _turn: OwnedSemaphorePermit,
 }
 
@@ -52,7 +52,7 @@ impl Service {
             prefix: prefix.unwrap_or_default().into_owned(),
             text: Vec::new(),
             client,
-            watch: asked.body().watch(),
+            activity: asked.body().activity(),
             _turn: self.bulk_turn()?,
         };
         // Before the head, while a failure can still have a status.
@@ -80,7 +80,7 @@ impl Export {
             }
             (keys, cursor) = self.page(cursor).await?;
             // A rare prefix among many keys makes for a long silence, which is nobody's fault.
-            self.watch.has_worked();
+            self.activity.has_worked();
         }
     }
 

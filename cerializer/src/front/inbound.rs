@@ -7,25 +7,25 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use super::watch::Watch;
+use super::activity::Activity;
 
 /// What a client sends behind the head of its request.
 #[derive(Debug)]
 pub struct Inbound {
     body: Incoming,
-    watch: Rc<Watch>,
+    activity: Rc<Activity>,
 }
 
 impl Inbound {
-    /// Nothing of `body` is read yet, which `watch` remembers until it is.
-    pub(super) fn new(body: Incoming, watch: Rc<Watch>) -> Self {
-        watch.unread.set(!body.is_end_stream());
-        Self { body, watch }
+    /// Nothing of `body` is read yet, which `activity` remembers until it is.
+    pub(super) fn new(body: Incoming, activity: Rc<Activity>) -> Self {
+        activity.unread.set(!body.is_end_stream());
+        Self { body, activity }
     }
 
     /// What is known of its connection.
-    pub(super) fn watch(&self) -> Rc<Watch> {
-        Rc::clone(&self.watch)
+    pub(super) fn activity(&self) -> Rc<Activity> {
+        Rc::clone(&self.activity)
     }
 }
 
@@ -39,7 +39,7 @@ impl Body for Inbound {
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         if matches!(frame, Poll::Ready(None)) || self.body.is_end_stream() {
-            self.watch.unread.set(false);
+            self.activity.unread.set(false);
         }
         frame
     }

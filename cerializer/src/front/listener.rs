@@ -18,11 +18,11 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::activity::{Connections, Limits, Listed};
 use super::descriptors;
 use super::inbound::Inbound;
+use super::noting_stream::NotingStream;
 use super::service::Service;
-use super::watch::{Limits, Watched, Watches};
-use super::watched::WatchedStream;
 use crate::clock::{Clock, TICK};
 use crate::config::Config;
 use crate::http::head::HEAD_BYTES_MAX;
@@ -77,17 +77,17 @@ async fn run(config: &Config) -> Result<(), ServeError> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let clock = Clock::start();
     let cluster = Cluster::new(config, clock.clone());
-    let watches = Watches::new(clock.clone(), Limits::of(config));
-    let service = Service::new(config, Rc::clone(&cluster), Rc::clone(&watches))?;
+    let connections = Connections::new(clock.clone(), Limits::of(config));
+    let service = Service::new(config, Rc::clone(&cluster), Rc::clone(&connections))?;
     tokio::task::spawn_local(Rc::clone(&cluster).keep_fresh());
-    tokio::task::spawn_local(tick(clock.clone(), cluster, Rc::clone(&watches)));
+    tokio::task::spawn_local(tick(clock.clone(), cluster, Rc::clone(&connections)));
     log::info!("listening on {}", config.listen);
     let connections_max = connections_max as usize;
     let (refused, told) = (Cell::new(0), Cell::new(None));
-    let front = Front { watches, service, connections_max, clock, refused, told };
+    let front = Front { connections, service, connections_max, clock, refused, told };
     front.accept(&listener, &mut terminate, &mut interrupt).await;
     drop(listener);
-    log::info!("stopping: {} connections to end", front.watches.count());
+    log::info!("stopping: {} connections to end", front.connections.count());
     front.drain(config.drain, &mut terminate, &mut interrupt).await;
     Ok(())
 }
@@ -103,19 +103,19 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Renews the clock and looks for what is late, for ever.
-async fn tick(clock: Clock, cluster: Rc<Cluster>, watches: Rc<Watches>) {
+async fn tick(clock: Clock, cluster: Rc<Cluster>, connections: Rc<Connections>) {
     let mut interval = tokio::time::interval(TICK);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
         clock.tick();
         cluster.check();
-        watches.sweep();
+        connections.sweep();
     }
 }
 
 struct Front {
-    watches: Rc<Watches>,
+    connections: Rc<Connections>,
     service: Rc<Service>,
     connections_max: usize,
     clock: Clock,
@@ -137,11 +137,11 @@ impl Front {
             });
             match accepted.await {
                 None => return,
-                Some(Ok((stream, _))) if self.watches.count() >= self.connections_max => {
+                Some(Ok((stream, _))) if self.connections.count() >= self.connections_max => {
                     self.refuse(&stream);
                 }
                 Some(Ok((stream, _))) => {
-                    let served = converse(stream, self.watches.add(), Rc::clone(&self.service));
+                    let served = converse(stream, self.connections.add(), Rc::clone(&self.service));
                     tokio::task::spawn_local(served);
                 }
                 Some(Err(error)) => {
@@ -162,7 +162,7 @@ impl Front {
         self.refused.set(self.refused.get() + 1);
         if self.told.get().is_none_or(|told| self.clock.passed(told, TOLD_PAUSE)) {
             self.told.set(Some(self.clock.millis()));
-            let (refused, open) = (self.refused.take(), self.watches.count());
+            let (refused, open) = (self.refused.take(), self.connections.count());
             log::warn!("connections refused: {refused}, since {open} are open (--connections-max)");
         }
     }
@@ -170,10 +170,10 @@ impl Front {
     /// Waits for the connections to end: at most `limit`, or until another signal comes.
     async fn drain(&self, limit: Duration, terminate: &mut Signal, interrupt: &mut Signal) {
         self.service.stop();
-        self.watches.stop();
+        self.connections.stop();
         let ended = async {
             let mut interval = tokio::time::interval(Duration::from_millis(5));
-            while self.watches.count() > 0 {
+            while self.connections.count() > 0 {
                 interval.tick().await;
             }
         };
@@ -185,32 +185,32 @@ impl Front {
             ended.as_mut().poll(cx).map(|ended| ended.is_ok())
         });
         if !in_time.await {
-            log::warn!("{} connections are cut off", self.watches.count());
+            log::warn!("{} connections are cut off", self.connections.count());
         }
     }
 }
 
 /// Serves one connection to its end.
-async fn converse(stream: TcpStream, watched: Watched, service: Rc<Service>) {
-    let watch = &watched.watch;
+async fn converse(stream: TcpStream, listed: Listed, service: Rc<Service>) {
+    let activity = &listed.activity;
     if let Err(error) = stream.set_nodelay(true) {
         log::debug!("a connection ended at once: {error}");
         return;
     }
-    let stream = WatchedStream::new(stream, Rc::clone(watch));
+    let stream = NotingStream::new(stream, Rc::clone(activity));
     let answer = service_fn(|request: Request<Incoming>| {
-        watch.serving();
-        let request = request.map(|body| Inbound::new(body, Rc::clone(watch)));
-        let (service, watch) = (Rc::clone(&service), Rc::clone(watch));
+        activity.serving();
+        let request = request.map(|body| Inbound::new(body, Rc::clone(activity)));
+        let (service, activity) = (Rc::clone(&service), Rc::clone(activity));
         async move {
             let reply = service.answer(request).await;
-            watch.answered();
+            activity.answered();
             Ok::<_, Infallible>(reply.map(|body| {
-                if body.is_in_pieces() { body.holding(watch.streaming()) } else { body }
+                if body.is_in_pieces() { body.holding(activity.streaming()) } else { body }
             }))
         }
     });
-    // The limit on heads is kept by the watch; hyper's own would end idle connections, too. Whoever
+    // The limit on heads is kept by the sweep; hyper's own would end idle connections, too. Whoever
     // has said all that it will say (`nc -N`) is answered all the same.
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -222,14 +222,14 @@ async fn converse(stream: TcpStream, watched: Watched, service: Rc<Service>) {
     let mut connection = pin!(connection);
     let mut stopping = false;
     let ended = poll_fn(|cx| {
-        if watch.killed.get() {
+        if activity.killed.get() {
             return Poll::Ready(Ok(()));
         }
-        if watch.stopping.get() && !stopping {
+        if activity.stopping.get() && !stopping {
             stopping = true;
             connection.as_mut().graceful_shutdown();
         }
-        watch.remember(cx.waker());
+        activity.remember(cx.waker());
         connection.as_mut().poll(cx)
     });
     if let Err(error) = ended.await {

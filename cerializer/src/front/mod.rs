@@ -1,11 +1,12 @@
 //! The HTTP side: connections come in, requests are answered.
 //!
 //! * [`listener`]: accepts, and drains at the end.
-//! * [`watch`]: how long a connection may be silent.
+//! * [`activity`]: how long a connection may be silent.
 //! * [`service`]: which request gets which answer.
 //! * [`metrics`]: what is counted.
 
 mod access;
+pub mod activity;
 mod batch;
 mod body;
 mod budget;
@@ -17,11 +18,10 @@ mod import;
 mod inbound;
 pub mod listener;
 pub mod metrics;
+mod noting_stream;
 mod read;
 mod representation;
 pub mod service;
 mod show;
-pub mod watch;
-mod watched;
 mod wave;
 mod write;

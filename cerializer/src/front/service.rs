@@ -11,11 +11,11 @@ use hyper::{Method, Request, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::access::Access;
+use super::activity::Connections;
 use super::body::piece;
 use super::budget::Budget;
 use super::inbound::Inbound;
 use super::metrics::Metrics;
-use super::watch::Watches;
 use crate::clock::stopwatch;
 use crate::config::Config;
 use crate::http::problem::{Kind, Problem};
@@ -43,7 +43,7 @@ pub struct Service {
     pub(super) waves: Semaphore,
     pub(super) wave_weight_max: usize,
     bulks: Arc<Semaphore>,
-    watches: Rc<Watches>,
+    connections: Rc<Connections>,
     access: Access,
     metrics: Metrics,
     bodies: Arc<Semaphore>,
@@ -59,7 +59,7 @@ impl Service {
     pub fn new(
         config: &Config,
         cluster: Rc<Cluster>,
-        watches: Rc<Watches>,
+        connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
         let waves_weight = config.requests_max.div_ceil(2) as usize;
         Ok(Rc::new(Self {
@@ -71,7 +71,7 @@ impl Service {
             waves: Semaphore::new(waves_weight),
             wave_weight_max: WAVE_WEIGHT_MAX.min(waves_weight),
             bulks: Arc::new(Semaphore::new(BULKS_MAX)),
-            watches,
+            connections,
             access: Access::of(config),
             metrics: Metrics::new()?,
             bodies: Arc::new(Semaphore::new(config.bodies_max as usize)),
@@ -152,7 +152,7 @@ impl Service {
             Route::Keys => self.keys(query).await,
             Route::Members => self.members(query),
             Route::Metrics => {
-                let text = self.metrics.text(&self.cluster, self.watches.count());
+                let text = self.metrics.text(&self.cluster, self.connections.count());
                 Ok(whole(StatusCode::OK, "text/plain; version=0.0.4", text))
             }
             Route::Live => Ok(whole(StatusCode::OK, "application/json", "{\"live\":true}\n")),

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::watch::Watch;
+use super::activity::Activity;
 use crate::http::head::{HEAD_BYTES_MAX, HEADERS_MAX, PATH_BYTES_MAX};
 use crate::http::problem::{Kind, Problem};
 
@@ -20,23 +20,23 @@ const NOWHERE_BYTES: usize = 16 << 10;
 
 /// A socket with what is known of it.
 #[derive(Debug)]
-pub(super) struct WatchedStream {
+pub(super) struct NotingStream {
     stream: TcpStream,
-    watch: Rc<Watch>,
+    activity: Rc<Activity>,
     /// What is left to say in place of hyper's refusal.
     refusal: Bytes,
 }
 
-impl WatchedStream {
-    /// Notes in `watch` what moves on `stream`.
-    pub(super) fn new(stream: TcpStream, watch: Rc<Watch>) -> Self {
-        Self { stream, watch, refusal: Bytes::new() }
+impl NotingStream {
+    /// Notes in `activity` what moves on `stream`.
+    pub(super) fn new(stream: TcpStream, activity: Rc<Activity>) -> Self {
+        Self { stream, activity, refusal: Bytes::new() }
     }
 
     fn note<T>(&self, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         match written {
-            Poll::Ready(_) => self.watch.has_written(),
-            Poll::Pending => self.watch.is_blocked(),
+            Poll::Ready(_) => self.activity.has_written(),
+            Poll::Pending => self.activity.is_blocked(),
         }
         written
     }
@@ -46,7 +46,7 @@ impl WatchedStream {
     fn poll_refuse(&mut self, cx: &mut Context<'_>, said: &[u8]) -> Poll<io::Result<usize>> {
         if self.refusal.is_empty() {
             self.refusal = unreadable(said).last_words().into();
-            self.watch.unread.set(true);
+            self.activity.unread.set(true);
         }
         while self.refusal.has_remaining() {
             let written = Pin::new(&mut self.stream).poll_write(cx, &self.refusal);
@@ -93,7 +93,7 @@ fn unreadable(said: &[u8]) -> Problem {
     }
 }
 
-impl AsyncRead for WatchedStream {
+impl AsyncRead for NotingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -102,19 +102,19 @@ impl AsyncRead for WatchedStream {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if read.is_ready() && buffer.filled().len() > before {
-            self.watch.has_read();
+            self.activity.has_read();
         }
         read
     }
 }
 
-impl AsyncWrite for WatchedStream {
+impl AsyncWrite for NotingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if !self.watch.is_owing() {
+        if !self.activity.is_owing() {
             return self.poll_refuse(cx, bytes);
         }
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
@@ -126,7 +126,7 @@ impl AsyncWrite for WatchedStream {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if !self.watch.is_owing() {
+        if !self.activity.is_owing() {
             return self.poll_refuse(cx, slices.first().map_or(&[][..], |slice| slice));
         }
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
@@ -139,15 +139,15 @@ impl AsyncWrite for WatchedStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.watch.has_flushed();
+        self.activity.has_flushed();
         flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.watch.unread.get() {
+        if !self.activity.unread.get() {
             return Pin::new(&mut self.stream).poll_shutdown(cx);
         }
-        if self.watch.linger() {
+        if self.activity.linger() {
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
         }
         self.poll_silence(cx).map(Ok)

@@ -59,7 +59,7 @@ enum Phase {
 
 /// What is known of one connection.
 #[derive(Debug)]
-pub struct Watch {
+pub struct Activity {
     clock: Clock,
     phase: Cell<Phase>,
     moved: Cell<u64>,
@@ -78,7 +78,7 @@ pub struct Watch {
     waker: RefCell<Option<Waker>>,
 }
 
-impl Watch {
+impl Activity {
     fn new(clock: Clock) -> Self {
         Self {
             moved: Cell::new(clock.millis()),
@@ -197,7 +197,7 @@ impl Watch {
 
 /// Stands for a body that comes in pieces.
 #[derive(Debug)]
-pub struct Streaming(Rc<Watch>);
+pub struct Streaming(Rc<Activity>);
 
 impl Drop for Streaming {
     fn drop(&mut self) {
@@ -207,14 +207,14 @@ impl Drop for Streaming {
 
 /// All connections.
 #[derive(Debug)]
-pub struct Watches {
+pub struct Connections {
     clock: Clock,
     limits: Limits,
-    all: RefCell<BTreeMap<u64, Rc<Watch>>>,
+    all: RefCell<BTreeMap<u64, Rc<Activity>>>,
     last: Cell<u64>,
 }
 
-impl Watches {
+impl Connections {
     /// None yet.
     pub fn new(clock: Clock, limits: Limits) -> Rc<Self> {
         Rc::new(Self { clock, limits, all: RefCell::default(), last: Cell::new(0) })
@@ -225,49 +225,50 @@ impl Watches {
         self.all.borrow().len()
     }
 
-    /// Watches one more, until the guard is dropped.
-    pub fn add(self: &Rc<Self>) -> Watched {
+    /// Lists one more, until the guard is dropped.
+    pub fn add(self: &Rc<Self>) -> Listed {
         let number = self.last.get() + 1;
         self.last.set(number);
-        let watch = Rc::new(Watch::new(self.clock.clone()));
-        self.all.borrow_mut().insert(number, Rc::clone(&watch));
-        Watched { number, watch, watches: Rc::clone(self) }
+        let activity = Rc::new(Activity::new(self.clock.clone()));
+        self.all.borrow_mut().insert(number, Rc::clone(&activity));
+        Listed { number, activity, connections: Rc::clone(self) }
     }
 
     /// Ends the connections that have been silent for too long.
     pub fn sweep(&self) {
-        for watch in self.all.borrow().values().filter(|watch| watch.is_late(&self.limits)) {
-            watch.killed.set(true);
-            watch.wake();
+        for activity in self.all.borrow().values().filter(|activity| activity.is_late(&self.limits))
+        {
+            activity.killed.set(true);
+            activity.wake();
         }
     }
 
     /// Has every connection end once it has answered what it was asked.
     pub fn stop(&self) {
-        for watch in self.all.borrow().values() {
-            watch.stopping.set(true);
-            watch.killed.set(watch.phase.get() == Phase::New);
-            if watch.phase.get() == Phase::Idle {
+        for activity in self.all.borrow().values() {
+            activity.stopping.set(true);
+            activity.killed.set(activity.phase.get() == Phase::New);
+            if activity.phase.get() == Phase::Idle {
                 // What a refused request had behind it has come, since it is over.
-                watch.unread.set(false);
+                activity.unread.set(false);
             }
-            watch.wake();
+            activity.wake();
         }
     }
 }
 
 /// One connection on the list.
 #[derive(Debug)]
-pub struct Watched {
+pub struct Listed {
     number: u64,
     /// What is known of it.
-    pub watch: Rc<Watch>,
-    watches: Rc<Watches>,
+    pub activity: Rc<Activity>,
+    connections: Rc<Connections>,
 }
 
-impl Drop for Watched {
+impl Drop for Listed {
     fn drop(&mut self) {
-        self.watches.all.borrow_mut().remove(&self.number);
+        self.connections.all.borrow_mut().remove(&self.number);
     }
 }
 
@@ -284,54 +285,54 @@ mod tests {
 
     #[test]
     fn every_phase_has_its_own_limit() {
-        let watch = Watch::new(Clock::start());
-        assert!(watch.is_late(&LIMITS), "no first byte");
-        watch.has_read();
-        assert!(!watch.is_late(&LIMITS), "a head has begun");
-        assert!(watch.is_late(&Limits { head: Duration::ZERO, ..LIMITS }));
-        assert!(!watch.is_owing());
-        watch.serving();
-        assert!(!watch.is_late(&Limits { idle: Duration::ZERO, ..LIMITS }));
-        watch.is_blocked();
-        assert!(watch.is_late(&LIMITS), "the client takes no bytes");
-        watch.has_written();
-        watch.answered();
-        assert!(!watch.is_late(&LIMITS) && watch.is_owing());
-        watch.has_flushed();
-        assert!(!watch.is_owing());
-        assert!(watch.is_late(&Limits { idle: Duration::ZERO, ..LIMITS }));
+        let activity = Activity::new(Clock::start());
+        assert!(activity.is_late(&LIMITS), "no first byte");
+        activity.has_read();
+        assert!(!activity.is_late(&LIMITS), "a head has begun");
+        assert!(activity.is_late(&Limits { head: Duration::ZERO, ..LIMITS }));
+        assert!(!activity.is_owing());
+        activity.serving();
+        assert!(!activity.is_late(&Limits { idle: Duration::ZERO, ..LIMITS }));
+        activity.is_blocked();
+        assert!(activity.is_late(&LIMITS), "the client takes no bytes");
+        activity.has_written();
+        activity.answered();
+        assert!(!activity.is_late(&LIMITS) && activity.is_owing());
+        activity.has_flushed();
+        assert!(!activity.is_owing());
+        assert!(activity.is_late(&Limits { idle: Duration::ZERO, ..LIMITS }));
     }
 
     #[test]
     fn a_body_in_pieces_has_the_limit_of_bodies_until_it_is_through() {
-        let watch = Rc::new(Watch::new(Clock::start()));
+        let activity = Rc::new(Activity::new(Clock::start()));
         let hour = Limits { body: Duration::from_hours(1), idle: Duration::ZERO, ..LIMITS };
-        watch.serving();
-        let streaming = watch.streaming();
-        watch.answered();
+        activity.serving();
+        let streaming = activity.streaming();
+        activity.answered();
         // All that has come so far is written, and the client sends its next request.
-        watch.has_flushed();
-        watch.has_read();
-        assert!(watch.is_late(&LIMITS), "the node stalls");
-        assert!(!watch.is_late(&Limits { head: Duration::ZERO, ..hour }));
+        activity.has_flushed();
+        activity.has_read();
+        assert!(activity.is_late(&LIMITS), "the node stalls");
+        assert!(!activity.is_late(&Limits { head: Duration::ZERO, ..hour }));
         drop(streaming);
-        assert!(watch.is_owing(), "the last piece");
-        watch.has_flushed();
-        assert!(watch.is_late(&hour), "idle");
+        assert!(activity.is_owing(), "the last piece");
+        activity.has_flushed();
+        assert!(activity.is_late(&hour), "idle");
     }
 
     #[test]
     fn a_connection_is_on_the_list_as_long_as_its_guard() {
-        let watches = Watches::new(Clock::start(), LIMITS);
-        let watched = watches.add();
-        let served = watches.add();
-        served.watch.has_read();
-        assert_eq!(watches.count(), 2);
-        watches.sweep();
-        assert!(watched.watch.killed.get() && !served.watch.killed.get());
-        watches.stop();
-        assert!(served.watch.stopping.get() && !served.watch.killed.get());
-        drop(watched);
-        assert_eq!(watches.count(), 1);
+        let connections = Connections::new(Clock::start(), LIMITS);
+        let listed = connections.add();
+        let served = connections.add();
+        served.activity.has_read();
+        assert_eq!(connections.count(), 2);
+        connections.sweep();
+        assert!(listed.activity.killed.get() && !served.activity.killed.get());
+        connections.stop();
+        assert!(served.activity.stopping.get() && !served.activity.killed.get());
+        drop(listed);
+        assert_eq!(connections.count(), 1);
     }
 }
