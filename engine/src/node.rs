@@ -250,7 +250,7 @@ impl Node {
                 self.pump(now);
             }
         }
-        self.was_ready |= self.not_ready_because().is_none();
+        self.note_readiness();
     }
 
     /// Whether nobody has served for the grace, though most members are there: whoever created the

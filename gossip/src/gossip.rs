@@ -214,6 +214,10 @@ impl Gossip {
                     self.send_join(seed, NodeId::NONE, ClusterId::NONE);
                 }
             }
+        } else if self.seeks_former_members() {
+            for seed in self.silent_seeds() {
+                self.introduce(seed, NodeId::NONE);
+            }
         }
     }
 

@@ -21,8 +21,8 @@ pub enum RemoveError {
 
 impl Gossip {
     /// Ends the life of a dead member for good: under its id it is never a member again, and if it
-    /// comes back after all it is told so and stops. Its name is free. One that has stopped with a
-    /// disk is waited for like a dead one, and so can be removed, too.
+    /// comes back after all it is told so and stops. Its name is free. One that has stopped to be
+    /// started anew can be removed, too.
     ///
     /// # Errors
     ///
@@ -32,7 +32,9 @@ impl Gossip {
         // That its last word is no good-bye tells a removal from one.
         let claim = match member.state {
             State::Dead => Member { state: State::Left, ..member.clone() },
-            State::Left if member.may_hold() => Member { said: State::Leaving, ..member.clone() },
+            State::Left if member.has_stopped() => {
+                Member { said: State::Leaving, ..member.clone() }
+            }
             State::Left => return Err(RemoveError::Gone),
             _ => return Err(RemoveError::Live),
         };

@@ -111,6 +111,16 @@ impl Gossip {
         self.remind(now);
     }
 
+    /// Whether it has come back into its cluster, and waits for members of whom it knows no more
+    /// than its roster says. They may all have other addresses, which only the names of the seeds
+    /// lead to: the caller should look those up, and [tell](Self::set_seeds), about every second.
+    pub fn seeks_former_members(&self) -> bool {
+        let is_unheard = |member: &Member| member.state == State::Dead && member.client.port() == 0;
+        self.phase == Phase::Member
+            && self.me().said == State::Joining
+            && self.table.iter().any(is_unheard)
+    }
+
     /// Whether a cluster is another than the one of the last life. Says so, if a seed is in it.
     pub(crate) fn shuns(&mut self, cluster: ClusterId, by: SocketAddr) -> bool {
         let shuns = self.resumption.as_ref().is_some_and(|way| way.roster.cluster != cluster);

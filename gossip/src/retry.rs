@@ -1,5 +1,7 @@
 //! What is tried for ever: the dead and the seeds, so that a healed partition finds itself.
 
+use std::net::SocketAddr;
+
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use rand::seq::IndexedRandom;
@@ -23,11 +25,15 @@ impl Gossip {
         if let Some((to, id)) = away.choose(&mut self.rng).copied() {
             self.ping(now, to, id);
         }
-        let live = |seed| self.table.iter().any(|m| m.state.is_live() && m.peer == seed);
-        let seeds: Vec<_> = self.seeds.iter().copied().filter(|seed| !live(*seed)).collect();
-        if let Some(seed) = seeds.choose(&mut self.rng).copied() {
+        if let Some(seed) = self.silent_seeds().choose(&mut self.rng).copied() {
             self.ping(now, seed, NodeId::NONE);
         }
         self.want_seeds();
+    }
+
+    /// The seeds at which no live member is.
+    pub(crate) fn silent_seeds(&self) -> Vec<SocketAddr> {
+        let live = |seed| self.table.iter().any(|m| m.state.is_live() && m.peer == seed);
+        self.seeds.iter().copied().filter(|seed| !live(*seed)).collect()
     }
 }

@@ -110,6 +110,7 @@ mod tests {
             name: "node-1.example".into(),
             id: String::new(),
             state: MemberState::Alive,
+            lapsed: false,
             peer: String::new(),
             client: String::new(),
             cluster_client: String::new(),

@@ -212,7 +212,7 @@ const NOT_DEAD: &str = "is not dead: let it leave, or, if it is gone, ask again 
                         at once";
 
 const STOPPED: &str = "has stopped to be started anew: if it stays away the others do without it \
-                       after `--down-grace`";
+                       after `--down-grace`, and then it can be removed";
 
 const NOT_DEAD_YET: &str = "is not dead yet, but suspect: ask again when `piccolo members` shows \
                             it dead, within some 5 s, or up to some 25 s if several went at once";
@@ -233,6 +233,7 @@ fn remove(encoded: &str, query: Option<&str>, status: &Status, requests: &Reques
         }
         Some(MemberState::Dead) => None,
         Some(MemberState::Left) => Some((StatusCode::CONFLICT, "has left already")),
+        Some(MemberState::Stopped) if member.is_some_and(|member| member.lapsed) => None,
         Some(MemberState::Stopped) => Some((StatusCode::CONFLICT, STOPPED)),
         Some(MemberState::Suspect) => Some((StatusCode::CONFLICT, NOT_DEAD_YET)),
         Some(_) => Some((StatusCode::CONFLICT, NOT_DEAD)),

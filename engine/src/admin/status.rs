@@ -287,6 +287,9 @@ pub struct MemberStatus {
     pub id: String,
     /// Where it is in its life.
     pub state: MemberState,
+    /// Whether it is `stopped` for longer than the grace, so that nothing waits for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lapsed: bool,
     /// Address for other nodes.
     pub peer: String,
     /// Address for Redis clients.

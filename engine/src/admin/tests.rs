@@ -24,6 +24,7 @@ fn member(name: &str, state: MemberState) -> MemberStatus {
         name: name.into(),
         id: format!("id of {name}"),
         state,
+        lapsed: false,
         peer: format!("{name}:7380"),
         client: format!("{name}:7379"),
         cluster_client: format!("{name}:7382"),

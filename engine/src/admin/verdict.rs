@@ -53,6 +53,8 @@ pub struct Verdict {
 impl Verdict {
     /// Judges what one node knows.
     pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
+        let (lapsed, members): &(Vec<_>, Vec<_>) =
+            &members.iter().cloned().partition(|member| member.lapsed);
         let mut findings = Vec::from_iter(outage(cluster, members));
         findings.extend(cluster.nodes.iter().filter_map(disk));
         findings.extend(diskless(cluster));
@@ -62,6 +64,7 @@ impl Verdict {
         findings.extend(caches.flat_map(|node| &node.databases).filter_map(room));
         findings.extend(copies(cluster, members));
         findings.extend(readiness(cluster));
+        findings.extend(not_awaited(lapsed));
         if cluster.moves.paused {
             findings.push(Grade::Ok.since("moves are paused, until `piccolo moves resume`"));
         }
@@ -131,6 +134,14 @@ fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
         told.push(format!("{who}: within some 25 s it is known whether that is for good"));
     }
     told.into_iter().map(|text| Grade::Degraded.since(text)).collect()
+}
+
+fn not_awaited(lapsed: &[MemberStatus]) -> Option<Finding> {
+    (!lapsed.is_empty()).then(|| {
+        let who = names_and(&MemberState::Stopped.names(lapsed), "has stopped", "have stopped");
+        Grade::Ok
+            .since(format!("{who}, and the others go on: `piccolo remove NAME` clears the list"))
+    })
 }
 
 /// Nodes without a data directory beside others that have one.

@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
-use super::{AskFlags, Output, http, write_json};
+use super::{AskFlags, Output, http, terminal, write_json};
 use crate::admin::status::Status;
 use crate::plural::counted;
 
@@ -23,6 +23,9 @@ pub struct LeaveFlags {
     /// Seconds to watch it go; it goes on by itself after that
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub wait: u64,
+    /// Do not ask; without this or --admin, a person at a terminal is asked first
+    #[arg(long)]
+    pub yes: bool,
 }
 
 /// Asks the node to leave and waits until it has gone.
@@ -38,6 +41,11 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     }
     let table = flags.ask.output == Output::Table;
     let mut status: Status = http::get(admin, "/v1/node", http::PATIENCE)?;
+    if !flags.yes && !admin.are_on_command_line() && terminal::has_person(flags.ask.output) {
+        let (name, address) = (&status.name, admin.current());
+        let question = format!("Take {name} (at {address}) out of its cluster for good?");
+        terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
+    }
     http::post(admin, "/v1/node/leave", http::PATIENCE)?;
     let deadline = Deadline::after(Duration::from_secs(flags.wait));
     let mut told = None;

@@ -16,8 +16,9 @@ const ADMIN_DEFAULT: &str = "127.0.0.1:7381";
 #[derive(Args, Debug, Clone, Default)]
 pub struct Nodes {
     /// Admin address of the node to ask; of several, with commas, the first that answers
+    /// [default: 127.0.0.1:7381]
     #[arg(long = "admin", env = "PICCOLO_ADMIN", value_name = "ADDR", value_delimiter = ',',
-          default_value = ADMIN_DEFAULT, value_parser = address)]
+          value_parser = address)]
     pub(super) addresses: Vec<String>,
     /// File of the token that the nodes ask for
     #[arg(long = "admin-token", env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE",
@@ -38,13 +39,22 @@ impl Nodes {
         self.addresses.len() > 1
     }
 
+    /// Whether they are neither the default nor those of the environment, which one forgets.
+    pub(super) fn are_on_command_line(&self) -> bool {
+        let inherited = std::env::var("PICCOLO_ADMIN").unwrap_or_default();
+        !self.addresses.is_empty() && self.addresses.join(",") != inherited.trim()
+    }
+
     /// The one that answered last, or the first.
     pub(super) fn current(&self) -> &str {
-        &self.addresses[self.answered.get()]
+        self.addresses.get(self.answered.get()).map_or(ADMIN_DEFAULT, String::as_str)
     }
 
     /// Asks one after the other, from the current one on, until one answers or refuses.
     pub(super) fn any<T>(&self, ask: impl Fn(&str) -> Result<T, CliError>) -> Result<T, CliError> {
+        if !self.are_several() {
+            return ask(self.current());
+        }
         let mut silences = Vec::new();
         for _ in &self.addresses {
             match ask(self.current()) {
@@ -52,7 +62,7 @@ impl Nodes {
                     CliError::Unreachable { address, reason, .. }
                     | CliError::NotANode { address, what: reason }
                     | CliError::Refused { address, status: 503, detail: reason },
-                ) if self.are_several() => silences.push(format!("{address}: {reason}")),
+                ) => silences.push(format!("{address}: {reason}")),
                 answer => return answer,
             }
             self.answered.set((self.answered.get() + 1) % self.addresses.len());

@@ -1,6 +1,6 @@
 //! `piccolo recover`: goes on without the dead after a lost majority.
 
-use std::io::{BufRead, IsTerminal, Write};
+use std::io::{BufRead, Write};
 use std::time::Duration;
 
 use clap::Args;
@@ -9,7 +9,7 @@ use piccolo_schema::ids::Slot;
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
 use super::table::Table;
-use super::{AskFlags, Output, http, write_json};
+use super::{AskFlags, Output, http, terminal, write_json};
 use crate::admin::recovery::RecoveryReply;
 use crate::plural::{counted, names_and};
 
@@ -42,9 +42,7 @@ pub struct RecoverFlags {
 /// If nobody can be asked or says no, if the node cannot be asked or refuses, or if slots are not
 /// served in time.
 pub fn run(flags: &RecoverFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    let person = flags.ask.output == Output::Table
-        && std::io::stdin().is_terminal()
-        && std::io::stdout().is_terminal();
+    let person = terminal::has_person(flags.ask.output);
     let mut input = std::io::stdin().lock();
     recover(flags, person.then_some(&mut input as &mut dyn BufRead), out)
 }
@@ -67,7 +65,8 @@ pub(super) fn recover(
     }
     if survey.is_needed() {
         if !flags.yes {
-            confirm(&survey, person.ok_or(CliError::NobodyToAsk)?, out)?;
+            let question = format!("Give up {}?", names_and(&survey.dead, "for good", "for good"));
+            terminal::confirm(&question, person.ok_or(CliError::NobodyToAsk)?, out)?;
         }
         let names = survey.dead.iter().map(|name| http::percent_encoded(name.as_bytes()));
         let named: Vec<String> = names.map(|name| format!("dead={name}")).collect();
@@ -94,21 +93,6 @@ fn wait(ask: &dyn Fn() -> Result<RecoveryReply, CliError>) -> Result<(), CliErro
         }
         pause(ASK_EVERY);
     }
-}
-
-fn confirm(
-    survey: &RecoveryReply,
-    person: &mut dyn BufRead,
-    out: &mut dyn Write,
-) -> Result<(), CliError> {
-    let given_up = names_and(&survey.dead, "for good", "for good");
-    write!(out, "Give up {given_up}? [y/N] ")
-        .and_then(|()| out.flush())
-        .map_err(CliError::Output)?;
-    let mut answer = String::new();
-    let read = person.read_line(&mut answer);
-    let yes = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
-    if read.is_ok() && yes { Ok(()) } else { Err(CliError::SaidNo) }
 }
 
 /// What giving up the dead comes to, in words.

@@ -55,9 +55,8 @@ pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
         // Under this id: a later life may have the name by now.
         let state = members()?.iter().find(|m| Some(&m.id) == id.as_ref()).map(|m| m.state);
         match state {
-            None => break,
-            Some(state) if state.has_gone() => break,
-            Some(MemberState::Dead) => {}
+            None | Some(MemberState::Left) => break,
+            Some(MemberState::Dead | MemberState::Stopped) => {}
             Some(_) => return Err(CliError::CameBack { name: name.clone() }),
         }
         if deadline.left().is_none() {

@@ -1,6 +1,9 @@
-//! What the standard output can show.
+//! What the standard output can show, and questions to the person in front of it.
 
-use std::io::IsTerminal;
+use std::io::{BufRead, IsTerminal, Write};
+
+use super::Output;
+use super::error::CliError;
 
 /// Whether it understands the escape sequences of ANSI.
 pub fn is_capable() -> bool {
@@ -10,4 +13,22 @@ pub fn is_capable() -> bool {
 /// Whether colours are welcome there, too (source: no-color.org).
 pub fn is_coloured() -> bool {
     is_capable() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+/// Whether somebody sees a question, and can type the answer.
+pub(super) fn has_person(output: Output) -> bool {
+    output == Output::Table && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+}
+
+/// Anything but a yes is [`CliError::SaidNo`].
+pub(super) fn confirm(
+    question: &str,
+    person: &mut dyn BufRead,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    write!(out, "{question} [y/N] ").and_then(|()| out.flush()).map_err(CliError::Output)?;
+    let mut answer = String::new();
+    let read = person.read_line(&mut answer);
+    let yes = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
+    if read.is_ok() && yes { Ok(()) } else { Err(CliError::SaidNo) }
 }

@@ -23,6 +23,7 @@ pub(super) fn status() -> Status {
         name: name.into(),
         id: format!("id of {name}"),
         state: MemberState::Alive,
+        lapsed: false,
         peer: "p".into(),
         client: client.into(),
         cluster_client: "127.0.0.1:1".into(),
@@ -124,7 +125,7 @@ fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
         flags
     };
     assert!(shown(|out| members::run(&behind_nobody(&address), out)).contains("anna"));
-    let flags = leave::LeaveFlags { ask: behind_nobody(&address), wait: 0 };
+    let flags = leave::LeaveFlags { ask: behind_nobody(&address), wait: 0, yes: false };
     assert_eq!(leave::run(&flags, &mut Vec::new()).unwrap_err().exit_code(), 2);
     http::post(&flags.ask.admin, "/v1/cluster/moves/pause", http::PATIENCE).unwrap();
     assert_eq!([requests.pop(), requests.pop()], [Some(AdminRequest::PauseMoves(true)), None]);
@@ -287,7 +288,7 @@ fn leaving_is_watched_until_the_node_has_gone() {
             }
             handle.stop();
         });
-        let flags = leave::LeaveFlags { ask: ask(&address, Output::Table), wait: 60 };
+        let flags = leave::LeaveFlags { ask: ask(&address, Output::Table), wait: 60, yes: false };
         let mut out = Vec::new();
         let result = leave::run(&flags, &mut out).map_err(|error| error.to_string());
         let text = String::from_utf8(out).unwrap();
@@ -300,7 +301,7 @@ fn leaving_is_watched_until_the_node_has_gone() {
 #[test]
 fn leaving_that_takes_longer_says_how_far_it_is() {
     let (address, _handle, _requests) = node(status());
-    let flags = leave::LeaveFlags { ask: ask(&address, Output::Json), wait: 0 };
+    let flags = leave::LeaveFlags { ask: ask(&address, Output::Json), wait: 0, yes: false };
     let error = leave::run(&flags, &mut Vec::new()).unwrap_err();
     assert_eq!(
         error.to_string(),

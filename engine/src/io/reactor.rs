@@ -251,6 +251,9 @@ impl Reactor {
             return;
         }
         self.looked = now;
+        if self.node.seeks_former_members() {
+            self.resolver.repeat(now);
+        }
         self.pinning.look(now);
         crate::allocator::age_spares();
         if let Some(log) = &self.wiring.log {

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use crossbeam_queue::ArrayQueue;
 use log::Level;
@@ -12,6 +13,9 @@ use piccolo_schema::time::Moment;
 
 use super::doorbell::Doorbell;
 use crate::seldom::Seldom;
+
+/// Time between two looks for names whose machines are waited for.
+const REPEAT: Duration = Duration::from_secs(1);
 
 /// What the system said of one name.
 type Resolved = io::Result<Vec<SocketAddr>>;
@@ -25,6 +29,7 @@ pub(super) struct Resolver {
     busy: Arc<AtomicBool>,
     bell: Arc<Doorbell>,
     unresolved: Unresolved,
+    repeat_at: Moment,
 }
 
 /// The names that could not be resolved when last tried. A node without a cluster tries every
@@ -36,7 +41,7 @@ impl Resolver {
     pub(super) fn new(names: Vec<String>, bell: Arc<Doorbell>) -> Self {
         let answers = Arc::new(ArrayQueue::new(1));
         let (busy, unresolved) = (Arc::default(), Unresolved::default());
-        Self { names: names.into(), answers, busy, bell, unresolved }
+        Self { names: names.into(), answers, busy, bell, unresolved, repeat_at: Moment(0) }
     }
 
     /// The addresses of names that are addresses: known at once.
@@ -65,6 +70,14 @@ impl Resolver {
         if let Err(error) = spawned {
             self.busy.store(false, Relaxed);
             log::warn!("no thread to resolve seeds in: {error}");
+        }
+    }
+
+    /// Begins once more, if it is time to.
+    pub(super) fn repeat(&mut self, now: Moment) {
+        if now >= self.repeat_at {
+            self.repeat_at = now + REPEAT;
+            self.begin();
         }
     }
 
@@ -101,8 +114,6 @@ impl Unresolved {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

@@ -1,6 +1,7 @@
 //! What the reactor publishes for the admin listener.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use piccolo_gossip::{Member, Report, State};
 use piccolo_schema::database::Database;
@@ -182,10 +183,11 @@ pub(super) fn status(
                 name: member.name.clone(),
                 id: format!("{:032x}", member.id.0),
                 state: if node.is_overdue(member) { MemberState::Dead } else { state(member) },
+                lapsed: node.has_lapsed(member),
                 peer: member.peer.to_string(),
-                client: member.client.to_string(),
-                cluster_client: member.cluster_client.to_string(),
-                admin: member.admin.to_string(),
+                client: if_known(member.client),
+                cluster_client: if_known(member.cluster_client),
+                admin: if_known(member.admin),
                 zone: member.zone.clone(),
                 weight: member.weight,
                 shards: member.shards,
@@ -208,6 +210,11 @@ pub(super) fn status(
         counts: *counts,
         ..Status::default()
     }
+}
+
+/// Of a member that is known from the directory alone there is no address but that for peers.
+fn if_known(address: SocketAddr) -> String {
+    if address.port() == 0 { String::new() } else { address.to_string() }
 }
 
 /// Says how the data directory is.

@@ -74,8 +74,33 @@ impl Node {
     /// Whether a member has stopped with its disk, and is not back though its grace is over or
     /// slots wait for it: to an operator that is the same as dead.
     pub fn is_overdue(&self, member: &Member) -> bool {
-        let is_late = self.ticked.since(member.since) >= self.config.down_grace;
-        member.has_stopped() && member.may_hold() && (is_late || self.awaited().is_some())
+        member.has_stopped()
+            && member.may_hold()
+            && (self.is_late(member) || self.awaited().is_some())
+    }
+
+    /// Whether a member has stopped without a disk, and its grace is over: nothing waits for it.
+    pub fn has_lapsed(&self, member: &Member) -> bool {
+        member.has_stopped() && !member.may_hold() && self.is_late(member)
+    }
+
+    fn is_late(&self, member: &Member) -> bool {
+        self.ticked.since(member.since) >= self.config.down_grace
+    }
+
+    /// See [`piccolo_gossip::Gossip::seeks_former_members`].
+    pub fn seeks_former_members(&self) -> bool {
+        self.gossip.seeks_former_members()
+    }
+
+    /// Tells the operator when the node is ready for the first time.
+    pub(super) fn note_readiness(&mut self) {
+        if !self.was_ready && self.not_ready_because().is_none() {
+            self.was_ready = true;
+            let Member { name, client, .. } = self.gossip.me();
+            self.actions
+                .push_back(NodeAction::Say(format!("{name} is ready for clients at {client}")));
+        }
     }
 
     /// Tells the operator what this node alone can know: that it stood still, and that nobody

@@ -63,6 +63,7 @@ fn status() -> Status {
         name: name.into(),
         id: String::new(),
         state,
+        lapsed: false,
         peer: String::new(),
         client: String::new(),
         cluster_client: String::new(),

@@ -58,7 +58,8 @@ function drawSilence({ message }) {
   const texts = [`${message}. The page goes on asking.`];
   if (page.seen) {
     const { members, cluster } = page.seen;
-    const others = members.filter(({ name }) => name !== cluster.seen_by).map((of) => of.admin);
+    const others = members.filter((of) => of.admin && of.name !== cluster.seen_by)
+      .map((of) => of.admin);
     texts.push(`Below is what it said at ${new Date(page.samples.at(-1).at).toLocaleString()}.`);
     if (others.length) texts.push(`Others have this page, too: ${others.slice(0, 5).join(", ")}`);
   }

@@ -15,6 +15,7 @@ fn member(name: &str, state: MemberState) -> MemberStatus {
         name: name.into(),
         id: name.to_uppercase(),
         state,
+        lapsed: false,
         peer: none(),
         client: none(),
         cluster_client: none(),
