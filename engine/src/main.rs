@@ -83,7 +83,7 @@ fn serve(flags: ServeFlags, out: &mut Stdout) -> ExitCode {
     let print_config = flags.print_config;
     let config = match Config::load(flags, cores) {
         Ok(config) => config,
-        Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
+        Err(error) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
     };
     logger::start(config.log_level);
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());

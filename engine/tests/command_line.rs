@@ -94,6 +94,20 @@ fn environment_stands_between_file_and_flags() {
 }
 
 #[test]
+fn the_flags_of_serve_stand_in_short_groups() {
+    let help = String::from_utf8(piccolo("serve -h", &[]).stdout).unwrap();
+    let flags = |group: &str| group.matches("[env: ").count();
+    assert!(flags(&help) > 30 && help.split("\n\n").all(|group| flags(group) <= 10), "{help}");
+}
+
+#[test]
+fn printing_the_settings_names_a_misspelt_variable() {
+    let output = piccolo("serve --create --print-config", &[("PICCOLO_SHARD", "2")]);
+    assert!(output.status.success());
+    assert!(String::from_utf8(output.stderr).unwrap().contains("PICCOLO_SHARD: misspelt?"));
+}
+
+#[test]
 fn without_a_command_it_shows_them() {
     let output = piccolo("", &[]);
     let text = String::from_utf8(output.stderr).unwrap();

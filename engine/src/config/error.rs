@@ -1,18 +1,59 @@
 //! What is wrong with the configuration, and what the operator can do about it.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use piccolo_program::config_file::FileError;
 use piccolo_program::value::OutOfRange;
 
+use super::host::Address;
 use crate::plural::counted;
 
-/// Why a configuration was refused. Always the operator's to mend: print the one line, exit with
-/// [`piccolo_program::exit::USAGE`]; nothing was opened or started.
+/// Why a configuration was refused. Print the one line, exit with
+/// [`Self::exit_code`]; nothing was opened or started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
+    /// More than one of the others.
+    #[error("{} things to mend: {}", .0.len(), numbered(.0))]
+    Several(Vec<Self>),
+    /// A name that cannot be looked up.
+    #[error(
+        "--{flag}: no address is known for {name}: put it into the DNS or /etc/hosts, or write the \
+         IP address"
+    )]
+    UnknownName {
+        /// The flag.
+        flag: &'static str,
+        /// As given.
+        name: String,
+    },
+    /// A name to listen on that is not this machine's.
+    #[error(
+        "--{flag}: {name} is {ip}, which this machine does not have: name this one; an address \
+         that is forwarded here goes into --advertise-peer and --advertise-client"
+    )]
+    OtherMachine {
+        /// The flag.
+        flag: &'static str,
+        /// As given.
+        name: String,
+        /// What it stands for.
+        ip: IpAddr,
+    },
+    /// A name of this machine, and nothing tells what it is to others.
+    #[error(
+        "--{flag}: here {name} is {ip}, which others cannot reach, and no route to a node of \
+         --join shows a better address: check those names, or write this machine's IP address"
+    )]
+    OnlyLoopback {
+        /// The flag.
+        flag: &'static str,
+        /// As given.
+        name: String,
+        /// What it stands for.
+        ip: IpAddr,
+    },
     /// The configuration file is refused.
     #[error(transparent)]
     File(#[from] FileError),
@@ -117,13 +158,13 @@ pub enum ConfigError {
     /// An address that others cannot use: it means "every address of this machine".
     #[error(
         "--{flag}: others cannot reach {address}: name the address that they shall use with \
-         --advertise-{flag}"
+         --advertise-{flag}, or this machine with --host"
     )]
     NotAnAddress {
         /// The listening flag, such as `client`.
         flag: &'static str,
         /// What would be advertised.
-        address: SocketAddr,
+        address: Address,
     },
     /// Two listeners on one port.
     #[error(
@@ -147,7 +188,7 @@ pub enum ConfigError {
         /// Which listener.
         flag: &'static str,
         /// As given.
-        address: SocketAddr,
+        address: Address,
     },
     /// A peer address beyond this machine without a key or a password: whoever reaches it can
     /// join, and with that read and write every key.
@@ -158,7 +199,7 @@ pub enum ConfigError {
     )]
     OpenPeer {
         /// As given.
-        address: SocketAddr,
+        address: Address,
     },
     /// An admin address beyond this machine, and nothing says who is answered there.
     #[error(
@@ -168,7 +209,7 @@ pub enum ConfigError {
     )]
     OpenAdmin {
         /// As given.
-        address: SocketAddr,
+        address: Address,
     },
     /// An empty password.
     #[error("--requirepass is empty: give a password, or leave the flag out")]
@@ -203,6 +244,26 @@ pub enum ConfigError {
     /// A path that only a shell understands.
     #[error("--{0}: only a shell knows what ~ is: write the whole path")]
     Tilde(&'static str),
+}
+
+impl ConfigError {
+    /// 2 if the operator has to change something; 1 if a supervisor should try again.
+    pub fn exit_code(&self) -> u8 {
+        if self.may_pass() { 1 } else { piccolo_program::exit::USAGE }
+    }
+
+    /// Names and addresses may come later than the node.
+    pub(super) fn may_pass(&self) -> bool {
+        matches!(
+            self,
+            Self::UnknownName { .. } | Self::OtherMachine { .. } | Self::OnlyLoopback { .. }
+        )
+    }
+}
+
+fn numbered(errors: &[ConfigError]) -> String {
+    let each = (1..).zip(errors).map(|(number, error)| format!("({number}) {error}"));
+    each.collect::<Vec<_>>().join("; ")
 }
 
 /// What to know of a door that the operator may not have named.

@@ -1,19 +1,27 @@
 //! The flags of `piccolo serve`. Each flag is also a key of the configuration file and an
 //! environment variable: `--max-memory`, `max-memory`, `PICCOLO_MAX_MEMORY`.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
 use log::LevelFilter;
 use piccolo_program::byte_count::ByteCount;
-use piccolo_program::value::{address, level, whole};
+use piccolo_program::value::{level, whole};
 
+use super::host::{Address, Host};
 use super::pin::Pin;
-use super::start::StartFlags;
+use super::start::{CLUSTER, StartFlags};
 use crate::disk::SyncPolicy;
 use crate::shard::Acks;
 use crate::store::Policy;
+
+// The headings of `--help`.
+const ACCESS: &str = "Access";
+const DATA: &str = "Memory and disk";
+const ADDRESSES: &str = "Addresses, as HOST:PORT (--host sets them all)";
+const LIMITS: &str = "Limits";
+const MOVES: &str = "Moves";
+const PROCESS: &str = "Process";
 
 /// What `piccolo serve` was told on its command line and in its environment.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
@@ -36,114 +44,129 @@ pub struct Settings {
     /// How the node comes by its cluster.
     #[command(flatten)]
     pub start: StartFlags,
-    /// Stable name, which decides the node's place on the ring [default: advertised peer address]
-    #[arg(long, env = "PICCOLO_NAME")]
+    /// Name or IP address by which others reach this machine; opens the node to them
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_HOST")]
+    pub host: Option<Host>,
+    /// Stable name, which decides the place on the ring [default: --host, or the peer address]
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_NAME")]
     pub name: Option<String>,
-    /// Listen here for Redis clients, TCP [default: 127.0.0.1:7379]
-    #[arg(long, env = "PICCOLO_CLIENT", value_name = "ADDR", value_parser = address(7380))]
-    pub client: Option<SocketAddr>,
-    /// Listen here for clients of Redis Cluster, TCP [default: --client, port + 3]
-    #[arg(long, env = "PICCOLO_CLUSTER_CLIENT", value_name = "ADDR", value_parser = address(7380))]
-    pub cluster_client: Option<SocketAddr>,
-    /// Listen here for other nodes, TCP and UDP [default: 127.0.0.1:7380]
-    #[arg(long, env = "PICCOLO_PEER", value_name = "ADDR", value_parser = address(7380))]
-    pub peer: Option<SocketAddr>,
-    /// Listen here for health checks, the admin API and the page, HTTP [default: 127.0.0.1:7381]
-    #[arg(long, env = "PICCOLO_ADMIN", value_name = "ADDR", value_parser = address(7380))]
-    pub admin: Option<SocketAddr>,
-    /// File of the token that --admin asks for; with it, --admin may be open to other machines
-    #[arg(long, env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE")]
-    pub admin_token: Option<PathBuf>,
-    /// Answer /livez, /readyz and /metrics to other machines, and without a token
-    #[arg(long, env = "PICCOLO_ADMIN_OPEN_PROBES", value_name = "true|false", num_args = 0..=1,
-          require_equals = true, default_missing_value = "true", hide_possible_values = true)]
-    pub admin_open_probes: Option<bool>,
-    /// Tell clients to come here [default: --client]
-    #[arg(long, env = "PICCOLO_ADVERTISE_CLIENT", value_name = "ADDR",
-          value_parser = address(7380))]
-    pub advertise_client: Option<SocketAddr>,
-    /// Tell cluster clients to come here [default: --cluster-client]
-    #[arg(long, env = "PICCOLO_ADVERTISE_CLUSTER_CLIENT", value_name = "ADDR",
-          value_parser = address(7380))]
-    pub advertise_cluster_client: Option<SocketAddr>,
-    /// Tell other nodes to come here [default: --peer]
-    #[arg(long, env = "PICCOLO_ADVERTISE_PEER", value_name = "ADDR", value_parser = address(7380))]
-    pub advertise_peer: Option<SocketAddr>,
-    /// Password that clients must give with AUTH
-    #[arg(long, env = "PICCOLO_REQUIREPASS", value_name = "PASSWORD", hide_env_values = true)]
-    pub requirepass: Option<String>,
-    /// File of the key that nodes prove to each other; read again on SIGHUP
-    #[arg(long, env = "PICCOLO_CLUSTER_KEY", value_name = "FILE")]
-    pub cluster_key: Option<PathBuf>,
-    /// Shards, one thread each [default: number of cores less 1]
-    #[arg(long, env = "PICCOLO_SHARDS", value_name = "N",
-          value_parser = whole::<u16>("shards, from 1 to 256, such as 4"))]
-    pub shards: Option<u16>,
-    /// Pin shards to cores: auto, off, or a list such as 0,2,4 [default: auto]
-    #[arg(long, env = "PICCOLO_PIN", value_name = "auto|off|LIST")]
-    pub pin: Option<Pin>,
     /// Nodes that hold each key; the most that any member asks for [default: 3]
-    #[arg(long, env = "PICCOLO_REPLICAS", value_name = "N",
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_REPLICAS", value_name = "N",
           value_parser = whole::<u8>("copies, from 1 to 5, such as 3"))]
     pub replicas: Option<u8>,
     /// Acknowledge writes once a majority of the copies has them, or its leader [default: majority]
-    #[arg(long, env = "PICCOLO_ACKS", value_name = "majority|leader")]
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_ACKS", value_name = "majority|leader")]
     pub acks: Option<Acks>,
-    /// Bytes that entries may take, such as 512m; 0 for no limit [default: 0]
-    #[arg(long, env = "PICCOLO_MAX_MEMORY", value_name = "BYTES")]
-    pub max_memory: Option<ByteCount>,
-    /// What to evict when they take as much, such as allkeys-lru [default: noeviction]
-    #[arg(long, env = "PICCOLO_EVICT", value_name = "POLICY")]
-    pub evict: Option<Policy>,
-    /// Bytes of a value at most [default: 64m]
-    #[arg(long, env = "PICCOLO_VALUE_BYTES_MAX", value_name = "BYTES")]
-    pub value_bytes_max: Option<ByteCount>,
     /// Where the node stands, such as a rack; copies go to different zones
-    #[arg(long, env = "PICCOLO_ZONE")]
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_ZONE")]
     pub zone: Option<String>,
     /// Share of the ring relative to other nodes [default: 1]
-    #[arg(long, env = "PICCOLO_WEIGHT", value_name = "N",
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_WEIGHT", value_name = "N",
           value_parser = whole::<u16>("times an ordinary node, from 1 to 100, such as 2"))]
     pub weight: Option<u16>,
-    /// Seconds that stopping may take [default: 30]
-    #[arg(long, env = "PICCOLO_DRAIN", value_name = "SECONDS",
-          value_parser = whole::<u64>("seconds without a unit, from 0 to 3600, such as 30"))]
-    pub drain: Option<u64>,
     /// Seconds that a dead node keeps its place on the ring [default: 30]
-    #[arg(long, env = "PICCOLO_DOWN_GRACE", value_name = "SECONDS",
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_DOWN_GRACE", value_name = "SECONDS",
           value_parser = whole::<u64>("seconds without a unit, from 1 to 3600, such as 30"))]
     pub down_grace: Option<u64>,
+
+    /// Password that clients must give with AUTH
+    #[arg(long, env = "PICCOLO_REQUIREPASS", value_name = "PASSWORD", hide_env_values = true,
+          help_heading = ACCESS)]
+    pub requirepass: Option<String>,
+    /// File of the key that nodes prove to each other; read again on SIGHUP
+    #[arg(long, help_heading = ACCESS, env = "PICCOLO_CLUSTER_KEY", value_name = "FILE")]
+    pub cluster_key: Option<PathBuf>,
+    /// File of the token that --admin asks for; with it, --admin may be open to other machines
+    #[arg(long, help_heading = ACCESS, env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE")]
+    pub admin_token: Option<PathBuf>,
+    /// Answer /livez, /readyz and /metrics to other machines, and without a token
+    #[arg(long, env = "PICCOLO_ADMIN_OPEN_PROBES", value_name = "true|false", num_args = 0..=1,
+          require_equals = true, default_missing_value = "true", hide_possible_values = true,
+          help_heading = ACCESS)]
+    pub admin_open_probes: Option<bool>,
+
+    /// Keep the keys in this directory, too, and who the members are
+    #[arg(long, help_heading = DATA, env = "PICCOLO_DATA_DIR", value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// How soon a write is in --data-dir [default: everysec]
+    #[arg(long, help_heading = DATA, env = "PICCOLO_SYNC", value_name = "always|everysec|never")]
+    pub sync: Option<SyncPolicy>,
+    /// For caches: keep in this directory who the members are, and no keys
+    #[arg(long, help_heading = DATA, env = "PICCOLO_MEMBERS_DIR", value_name = "DIR")]
+    pub members_dir: Option<PathBuf>,
+    /// Bytes that entries may take, such as 512m; 0 for no limit [default: 0]
+    #[arg(long, help_heading = DATA, env = "PICCOLO_MAX_MEMORY", value_name = "BYTES")]
+    pub max_memory: Option<ByteCount>,
+    /// What to evict when they take as much, such as allkeys-lru [default: noeviction]
+    #[arg(long, help_heading = DATA, env = "PICCOLO_EVICT", value_name = "POLICY")]
+    pub evict: Option<Policy>,
+
+    /// Listen here for Redis clients, TCP [default: 127.0.0.1:7379]
+    #[arg(long, help_heading = ADDRESSES, env = "PICCOLO_CLIENT", value_name = "ADDR")]
+    pub client: Option<Address>,
+    /// Listen here for clients of Redis Cluster, TCP [default: --client, port + 3]
+    #[arg(long, help_heading = ADDRESSES, env = "PICCOLO_CLUSTER_CLIENT", value_name = "ADDR")]
+    pub cluster_client: Option<Address>,
+    /// Listen here for other nodes, TCP and UDP [default: 127.0.0.1:7380]
+    #[arg(long, help_heading = ADDRESSES, env = "PICCOLO_PEER", value_name = "ADDR")]
+    pub peer: Option<Address>,
+    /// Listen here for health checks, the admin API and the page, HTTP [default: 127.0.0.1:7381]
+    #[arg(long, help_heading = ADDRESSES, env = "PICCOLO_ADMIN", value_name = "ADDR")]
+    pub admin: Option<Address>,
+    /// Tell clients to come here [default: --client]
+    #[arg(long, help_heading = ADDRESSES, env = "PICCOLO_ADVERTISE_CLIENT", value_name = "ADDR")]
+    pub advertise_client: Option<Address>,
+    /// Tell cluster clients to come here [default: --cluster-client]
+    #[arg(long, env = "PICCOLO_ADVERTISE_CLUSTER_CLIENT", value_name = "ADDR",
+          help_heading = ADDRESSES)]
+    pub advertise_cluster_client: Option<Address>,
+    /// Tell other nodes to come here [default: --peer]
+    #[arg(long, help_heading = ADDRESSES, env = "PICCOLO_ADVERTISE_PEER", value_name = "ADDR")]
+    pub advertise_peer: Option<Address>,
+
+    /// Client connections at most [default: 10000]
+    #[arg(long, help_heading = LIMITS, env = "PICCOLO_CLIENTS_MAX", value_name = "N",
+          value_parser = whole::<u32>("connections, from 1 to 1000000, such as 10000"))]
+    pub clients_max: Option<u32>,
+    /// Bytes of a value at most [default: 64m]
+    #[arg(long, help_heading = LIMITS, env = "PICCOLO_VALUE_BYTES_MAX", value_name = "BYTES")]
+    pub value_bytes_max: Option<ByteCount>,
+    /// Milliseconds that a command waits for the leader of its slot [default: 5000]
+    #[arg(long, help_heading = LIMITS, env = "PICCOLO_LEADER_WAIT", value_name = "MILLIS",
+          value_parser = whole::<u64>("milliseconds without a unit, 100 to 10000, such as 5000"))]
+    pub leader_wait: Option<u64>,
     /// Milliseconds after which a script is ended; 0 runs none [default: 2000]
-    #[arg(long, env = "PICCOLO_SCRIPT_TIME_MAX", value_name = "MILLIS",
+    #[arg(long, help_heading = LIMITS, env = "PICCOLO_SCRIPT_TIME_MAX", value_name = "MILLIS",
           value_parser = whole::<u64>("milliseconds without a unit, up to 60000, such as 2000"))]
     pub script_time_max: Option<u64>,
+
     /// Slots that the node moves to others at once at most [default: 64 for each shard]
-    #[arg(long, env = "PICCOLO_MOVE_SLOTS_MAX", value_name = "N",
+    #[arg(long, help_heading = MOVES, env = "PICCOLO_MOVE_SLOTS_MAX", value_name = "N",
           value_parser = whole::<u32>("slots, from 1 to 16384, such as 64"))]
     pub move_slots_max: Option<u32>,
     /// Bytes that moving slots may send in a second, such as 50m; 0 for no limit [default: 0]
-    #[arg(long, env = "PICCOLO_MOVE_BYTES_PER_SECOND", value_name = "BYTES")]
+    #[arg(long, help_heading = MOVES, env = "PICCOLO_MOVE_BYTES_PER_SECOND", value_name = "BYTES")]
     pub move_bytes_per_second: Option<ByteCount>,
     /// Steps of moves that each shard takes on in a second; 0 for no limit [default: 4000]
-    #[arg(long, env = "PICCOLO_MOVE_STEPS_PER_SECOND", value_name = "N",
+    #[arg(long, help_heading = MOVES, env = "PICCOLO_MOVE_STEPS_PER_SECOND", value_name = "N",
           value_parser = whole::<u32>("steps, such as 4000, or 0 for no limit"))]
     pub move_steps_per_second: Option<u32>,
-    /// Client connections at most [default: 10000]
-    #[arg(long, env = "PICCOLO_CLIENTS_MAX", value_name = "N",
-          value_parser = whole::<u32>("connections, from 1 to 1000000, such as 10000"))]
-    pub clients_max: Option<u32>,
+
+    /// Shards, one thread each [default: number of cores less 1]
+    #[arg(long, help_heading = PROCESS, env = "PICCOLO_SHARDS", value_name = "N",
+          value_parser = whole::<u16>("shards, from 1 to 256, such as 4"))]
+    pub shards: Option<u16>,
+    /// Pin shards to cores: auto, off, or a list such as 0,2,4 [default: auto]
+    #[arg(long, help_heading = PROCESS, env = "PICCOLO_PIN", value_name = "auto|off|LIST")]
+    pub pin: Option<Pin>,
+    /// Seconds that stopping may take [default: 30]
+    #[arg(long, help_heading = PROCESS, env = "PICCOLO_DRAIN", value_name = "SECONDS",
+          value_parser = whole::<u64>("seconds without a unit, from 0 to 3600, such as 30"))]
+    pub drain: Option<u64>,
     /// off, error, warn, info, debug or trace [default: info]
-    #[arg(long, env = "PICCOLO_LOG_LEVEL", value_name = "LEVEL", value_parser = level)]
+    #[arg(long, env = "PICCOLO_LOG_LEVEL", value_name = "LEVEL", value_parser = level,
+          help_heading = PROCESS)]
     pub log_level: Option<LevelFilter>,
-    /// Keep the keys in this directory, too, and who the members are
-    #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR")]
-    pub data_dir: Option<PathBuf>,
-    /// How soon a write is in --data-dir [default: everysec]
-    #[arg(long, env = "PICCOLO_SYNC", value_name = "always|everysec|never")]
-    pub sync: Option<SyncPolicy>,
-    /// For caches: keep in this directory who the members are, and no keys
-    #[arg(long, env = "PICCOLO_MEMBERS_DIR", value_name = "DIR")]
-    pub members_dir: Option<PathBuf>,
 }
 
 impl Settings {
@@ -152,6 +175,7 @@ impl Settings {
     pub fn over(self, lower: Self) -> Self {
         Self {
             start: self.start.over(lower.start),
+            host: self.host.or(lower.host),
             name: self.name.or(lower.name),
             client: self.client.or(lower.client),
             cluster_client: self.cluster_client.or(lower.cluster_client),
@@ -177,6 +201,7 @@ impl Settings {
             weight: self.weight.or(lower.weight),
             drain: self.drain.or(lower.drain),
             down_grace: self.down_grace.or(lower.down_grace),
+            leader_wait: self.leader_wait.or(lower.leader_wait),
             script_time_max: self.script_time_max.or(lower.script_time_max),
             move_slots_max: self.move_slots_max.or(lower.move_slots_max),
             move_bytes_per_second: self.move_bytes_per_second.or(lower.move_bytes_per_second),

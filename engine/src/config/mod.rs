@@ -3,17 +3,22 @@
 //! * [`flags`]: the words, once for flag, environment and file.
 //! * [`StartFlags`]: the three words that say how a node comes by its cluster.
 //! * [`mod@file`]: the configuration file.
+//! * [`Host`], [`Address`]: machines by number or by name; names are looked up at the start.
 //! * [`Pin`]: where the shards' threads run.
 //! * [`error`]: what is wrong, and what to do about it.
 //!
 //! The guide's page `docs/guide/configuration.md` is checked against [`flags`] by a test.
 
+mod addresses;
 pub mod error;
 pub mod file;
 pub mod flags;
+mod host;
+mod lookup;
 mod pin;
 mod print;
 mod start;
+mod system;
 mod verify;
 
 use std::net::SocketAddr;
@@ -30,6 +35,7 @@ use crate::store::Policy;
 
 pub use error::ConfigError;
 pub use flags::{ServeFlags, Settings};
+pub use host::{Address, Host};
 pub use pin::Pin;
 pub use start::StartFlags;
 
@@ -49,14 +55,22 @@ pub enum Start {
     },
 }
 
+impl Start {
+    fn seeds(&self) -> &[String] {
+        if let Self::Join { seeds, .. } = self { seeds } else { &[] }
+    }
+}
+
 /// Everything a node needs to know to start; nothing in it contradicts anything else.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// How the node comes by its cluster. No default: a cluster is never created by accident.
     pub start: Start,
     /// Stable name, from which the node's place on the ring comes: printable ASCII without
-    /// spaces, at most 64 bytes. Default: `advertise_peer`, since that is unique.
+    /// spaces, at most 64 bytes. Default: `host` if that is a name, else `advertise_peer`.
     pub name: String,
+    /// How others reach this machine; it moves the defaults of all addresses off loopback.
+    pub host: Option<Host>,
     /// Where Redis clients are listened for. Default 127.0.0.1:7379: nobody else on the network
     /// can reach it, and Redis itself may have 6379.
     pub client: SocketAddr,
@@ -113,6 +127,8 @@ pub struct Config {
     /// How long a dead node keeps its place on the ring, 1 s to an hour. Default 30 s: longer
     /// than a restart, so that a restart moves no keys.
     pub down_grace: Duration,
+    /// How long a command waits for the leader of its slot. Default 5 s: longer than a failover.
+    pub leader_wait: Duration,
     /// After this a script is ended; with zero none is run.
     pub script_time_max: Duration,
     /// What moving slots may take. Default: 64 slots at once for each shard, and no limit of bytes:
@@ -143,14 +159,16 @@ impl Config {
     }
 
     /// Puts together what the flags and their file say. `cores` is the number of cores that
-    /// the process may use.
+    /// the process may use. Waits a minute at most for names, unless it is only to print.
     ///
     /// # Errors
     ///
-    /// The first thing that is wrong, in one line that says what to do.
+    /// All that is missing, or the first thing that is wrong, in one line that says what to do.
     pub fn load(flags: ServeFlags, cores: usize) -> Result<Self, ConfigError> {
         let lower = flags.config.as_deref().map(file::read).transpose()?.unwrap_or_default();
-        Self::of(flags.settings.over(lower), cores)
+        let settings = flags.settings.over(lower);
+        let attempt = || Self::of(settings.clone(), cores);
+        if flags.print_config { attempt() } else { system::patiently(attempt) }
     }
 }
 

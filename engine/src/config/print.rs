@@ -36,6 +36,7 @@ impl Config {
                 [("join", Value::Array(seeds))].into_iter().chain(expect).collect()
             }
         };
+        entries.extend(self.host.iter().map(|host| ("host", text(host))));
         entries.extend([
             ("name", text(&self.name)),
             ("client", text(&self.client)),
@@ -57,6 +58,7 @@ impl Config {
             ("weight", number(self.weight.into())),
             ("drain", number(self.drain.as_secs())),
             ("down-grace", number(self.down_grace.as_secs())),
+            ("leader-wait", number(self.leader_wait.as_millis() as u64)),
             ("script-time-max", number(self.script_time_max.as_millis() as u64)),
             ("move-slots-max", number(self.moves.slots_max.into())),
             ("move-bytes-per-second", text(&ByteCount(self.moves.bytes_per_second))),

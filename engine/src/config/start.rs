@@ -6,17 +6,21 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use piccolo_program::value::whole;
 
+/// The heading under which `--help` has them.
+pub(super) const CLUSTER: &str = "Cluster";
+
 /// The flags as clap reads them, whoever said them.
 #[derive(Args, Debug)]
 struct ClapFlags {
     /// Begin a new cluster, of this node alone
-    #[arg(long, env = "PICCOLO_CREATE")]
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_CREATE")]
     create: bool,
     /// Enter the cluster of these nodes' peer addresses
-    #[arg(long, env = "PICCOLO_JOIN", value_name = "ADDR,..", value_delimiter = ',')]
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_JOIN", value_name = "ADDR,..",
+          value_delimiter = ',')]
     join: Option<Vec<String>>,
     /// With --join: create the cluster once N nodes without one have found each other
-    #[arg(long, env = "PICCOLO_EXPECT", value_name = "N",
+    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_EXPECT", value_name = "N",
           value_parser = whole::<usize>("nodes, this one too, such as 2"))]
     expect: Option<usize>,
 }

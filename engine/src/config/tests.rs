@@ -1,3 +1,5 @@
+mod hosts;
+
 use clap::{Command, FromArgMatches};
 use piccolo_program::config_file::words;
 use piccolo_program::exit::one_line;
@@ -132,8 +134,8 @@ fn names_and_zones_are_printable() {
 #[test]
 fn wide_addresses_are_refused_unless_guarded() {
     assert_eq!(
-        refusal("--create --client 0.0.0.0:7379"),
-        "--client 0.0.0.0:7379 is open to other machines: set --requirepass too, or listen on \
+        refusal("--create --client 10.0.0.1:7379"),
+        "--client 10.0.0.1:7379 is open to other machines: set --requirepass too, or listen on \
          127.0.0.1"
     );
     assert!(refusal("--create --admin 10.0.0.1:7381").contains("asks for no password"));
@@ -141,7 +143,7 @@ fn wide_addresses_are_refused_unless_guarded() {
     assert_eq!(
         refusal(open),
         "--client: others cannot reach 0.0.0.0:7379: name the address that they shall use with \
-         --advertise-client"
+         --advertise-client, or this machine with --host"
     );
     assert!(refusal("--create --peer 10.0.0.1:7380").contains("--cluster-key FILE"));
     let keyed = "--create --peer 10.0.0.1:7380 --cluster-key /etc/piccolo.key";
@@ -187,6 +189,8 @@ fn numbers_have_their_range() {
         "--down-grace 0",
         "--down-grace 3601",
         "--script-time-max 60001",
+        "--leader-wait 99",
+        "--leader-wait 10001",
         "--clients-max 0",
         "--clients-max 1000001",
         "--max-memory 512",
@@ -294,6 +298,7 @@ fn a_printed_configuration_gives_the_same_one() {
          --pin 0,3 --max-memory 1500k --value-bytes-max 1m --zone r1 --weight 3 --drain 5 \
          --evict allkeys-LRU --down-grace 6 --clients-max 7 --log-level debug --move-slots-max 8 \
          --move-bytes-per-second 50m --move-steps-per-second 0 --script-time-max 9",
+        "--create --host localhost --leader-wait 300",
         "--create --admin 0.0.0.0:3 --admin-token t",
         "--create --admin 0.0.0.0:3 --admin-open-probes",
     ] {
@@ -305,7 +310,7 @@ fn a_printed_configuration_gives_the_same_one() {
 
 #[test]
 fn a_printed_configuration_has_every_key_but_no_password() {
-    let printed = config("--create --requirepass hush --data-dir d").to_toml();
+    let printed = config("--create --requirepass hush --data-dir d --host 10.0.0.1").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
     let both = printed
         + &config("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m")
@@ -330,6 +335,7 @@ fn what_cannot_be_read_is_answered_with_an_example_that_can() {
         "join",
         "name",
         "zone",
+        "host",
         "requirepass",
         "cluster-key",
         "data-dir",
@@ -358,8 +364,7 @@ fn what_cannot_be_read_is_answered_with_an_example_that_can() {
 fn clap_is_heard_in_one_line() {
     assert_eq!(
         told("--client nowhere"),
-        "invalid value 'nowhere' for '--client <ADDR>': write IP:PORT, such as 127.0.0.1:7380; \
-         names are not looked up here"
+        "invalid value 'nowhere' for '--client <ADDR>': write HOST:PORT, such as 127.0.0.1:7380"
     );
     assert!(told("--max-memory 10mib").ends_with("such as 1048576, 512m or 4g"));
     let typo = told("--clent 127.0.0.1:1");

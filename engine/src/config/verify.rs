@@ -1,6 +1,5 @@
 //! From settings as given to a configuration that holds together.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::time::Duration;
 
@@ -10,18 +9,16 @@ use piccolo_program::value::{is_host_and_port, within};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 
+use super::addresses::{self, Addresses};
 use super::error::ConfigError;
 use super::flags::Settings;
+use super::lookup::Lookup;
 use super::pin::Pin;
 use super::start::StartFlags;
+use super::system::System;
 use super::{Config, Start};
 use crate::disk::DiskSettings;
-use crate::shard::MoveBudget;
-use crate::shard::ScriptTime;
-
-const CLIENT_PORT: u16 = 7379;
-const PEER_PORT: u16 = 7380;
-const ADMIN_PORT: u16 = 7381;
+use crate::shard::{DEADLINE, LEADER_WAIT_MAX, MoveBudget, ScriptTime};
 
 /// Seconds that `--drain` and `--down-grace` may be at most: longer is a typing error.
 const SECONDS_MAX: u64 = 3600;
@@ -36,23 +33,16 @@ const MOVE_BYTES_LOWEST: u64 = 64 << 10;
 const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 
 impl Config {
-    /// Where others are told that the admin listener is.
-    pub fn advertise_admin(&self) -> SocketAddr {
-        let host = if self.admin.ip().is_unspecified() { self.advertise_peer } else { self.admin };
-        SocketAddr::new(host.ip(), self.admin.port())
-    }
-
     /// Checks `settings` and fills in what they leave out.
     pub(super) fn of(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
+        is_complete(&settings)?;
         let start = start(&settings.start)?;
         let disk = disk(&settings)?;
-        let addresses = Addresses::of(&settings)?;
-        let name = settings.name.unwrap_or_else(|| addresses.advertise_peer.to_string());
         if settings.requirepass.as_ref().is_some_and(String::is_empty) {
             return Err(ConfigError::EmptyPassword);
         }
-        let zone = settings.zone.unwrap_or_default();
-        let pin = settings.pin.unwrap_or_default();
+        let zone = settings.zone.clone().unwrap_or_default();
+        let pin = settings.pin.clone().unwrap_or_default();
         let bytes = |given: Option<ByteCount>, default: u64| given.map_or(default, |count| count.0);
         let max_memory = bytes(settings.max_memory, 0);
         if max_memory != 0 {
@@ -67,15 +57,14 @@ impl Config {
         let clients_max = settings.clients_max.unwrap_or(10_000);
         within("clients-max", clients_max.into(), 1, 1_000_000, "connections")?;
         let shards = shards(settings.shards, &pin, cores)?;
-        let moves = moves(
-            settings.move_slots_max,
-            settings.move_bytes_per_second,
-            settings.move_steps_per_second,
-            shards,
-        )?;
+        let moves = moves(&settings, shards)?;
+        let addresses =
+            Addresses::of(&settings, &Lookup { network: &System, seeds: start.seeds() })?;
+        let unnamed = || addresses::default_name(settings.host.as_ref(), addresses.advertise_peer);
         Ok(Self {
             start,
-            name: printable("name", name)?,
+            name: printable("name", settings.name.unwrap_or_else(unnamed))?,
+            host: settings.host,
             client: addresses.client,
             cluster_client: addresses.cluster_client,
             peer: addresses.peer,
@@ -99,6 +88,7 @@ impl Config {
             drain: seconds("drain", settings.drain, 0)?,
             down_grace: seconds("down-grace", settings.down_grace, 1)?,
             script_time_max: script_time_max(settings.script_time_max)?,
+            leader_wait: leader_wait(settings.leader_wait)?,
             moves,
             clients_max,
             log_level: settings.log_level.unwrap_or(LevelFilter::Info),
@@ -106,6 +96,24 @@ impl Config {
             members_dir: settings.members_dir,
         })
     }
+}
+
+/// Names all flags that are missing at once.
+fn is_complete(settings: &Settings) -> Result<(), ConfigError> {
+    let mut errors = Vec::from_iter(start(&settings.start).err());
+    errors.extend(disk(settings).err());
+    errors.extend(addresses::missing(settings));
+    if errors.len() > 1 {
+        Err(ConfigError::Several(errors))
+    } else {
+        errors.pop().map_or(Ok(()), Err)
+    }
+}
+
+fn leader_wait(given: Option<u64>) -> Result<Duration, ConfigError> {
+    let Some(millis) = given else { return Ok(DEADLINE) };
+    within("leader-wait", millis, 100, LEADER_WAIT_MAX.as_millis() as u64, "milliseconds")?;
+    Ok(Duration::from_millis(millis))
 }
 
 fn script_time_max(given: Option<u64>) -> Result<Duration, ConfigError> {
@@ -157,95 +165,6 @@ fn start(flags: &StartFlags) -> Result<Start, ConfigError> {
     }
 }
 
-struct Addresses {
-    client: SocketAddr,
-    cluster_client: SocketAddr,
-    peer: SocketAddr,
-    admin: SocketAddr,
-    advertise_client: SocketAddr,
-    advertise_cluster_client: SocketAddr,
-    advertise_peer: SocketAddr,
-}
-
-impl Addresses {
-    fn of(settings: &Settings) -> Result<Self, ConfigError> {
-        let local = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
-        let client = settings.client.unwrap_or_else(|| local(CLIENT_PORT));
-        let peer = settings.peer.unwrap_or_else(|| local(PEER_PORT));
-        let admin = settings.admin.unwrap_or_else(|| local(ADMIN_PORT));
-        let cluster_client = settings.cluster_client.unwrap_or_else(|| beside(client));
-        distinct(&[
-            ("client", client),
-            ("cluster-client", cluster_client),
-            ("peer", peer),
-            ("admin", admin),
-        ])?;
-        for (flag, address) in [("client", client), ("cluster-client", cluster_client)] {
-            if !address.ip().is_loopback() && settings.requirepass.is_none() {
-                return Err(ConfigError::OpenClient { flag, address });
-            }
-        }
-        let anybody_joins = settings.requirepass.is_none() && settings.cluster_key.is_none();
-        if !peer.ip().is_loopback() && anybody_joins {
-            return Err(ConfigError::OpenPeer { address: peer });
-        }
-        let is_guarded = settings.admin_token.is_some() || settings.admin_open_probes == Some(true);
-        if !admin.ip().is_loopback() && !is_guarded {
-            return Err(ConfigError::OpenAdmin { address: admin });
-        }
-        let advertise_client = settings.advertise_client.unwrap_or(client);
-        // Whoever has said where clients come has said it for both doors.
-        let outside = if cluster_client.ip().is_unspecified() {
-            SocketAddr::new(advertise_client.ip(), cluster_client.port())
-        } else {
-            cluster_client
-        };
-        let advertise_cluster_client = settings.advertise_cluster_client.unwrap_or(outside);
-        let advertise_peer = settings.advertise_peer.unwrap_or(peer);
-        has_port("advertise-client", advertise_client)?;
-        has_port("advertise-cluster-client", advertise_cluster_client)?;
-        has_port("advertise-peer", advertise_peer)?;
-        for (flag, address) in [
-            ("client", advertise_client),
-            ("cluster-client", advertise_cluster_client),
-            ("peer", advertise_peer),
-        ] {
-            if address.ip().is_unspecified() {
-                return Err(ConfigError::NotAnAddress { flag, address });
-            }
-        }
-        Ok(Self {
-            client,
-            cluster_client,
-            peer,
-            admin,
-            advertise_client,
-            advertise_cluster_client,
-            advertise_peer,
-        })
-    }
-}
-
-/// Where the cluster door is by default: nodes that share a machine differ in their client port.
-fn beside(client: SocketAddr) -> SocketAddr {
-    SocketAddr::new(client.ip(), client.port().checked_add(3).unwrap_or(CLIENT_PORT + 3))
-}
-
-/// Whether every listener has a port, and none of them that of another.
-fn distinct(listeners: &[(&'static str, SocketAddr)]) -> Result<(), ConfigError> {
-    for (place, &(one, address)) in listeners.iter().enumerate() {
-        has_port(one, address)?;
-        if let Some(&(other, _)) = listeners[place + 1..].iter().find(|(_, a)| *a == address) {
-            return Err(ConfigError::SamePort { one, other, address });
-        }
-    }
-    Ok(())
-}
-
-fn has_port(flag: &'static str, address: SocketAddr) -> Result<(), ConfigError> {
-    if address.port() == 0 { Err(ConfigError::NoPort { flag, address }) } else { Ok(()) }
-}
-
 fn printable(flag: &'static str, text: String) -> Result<String, ConfigError> {
     let fits = (1..=NAME_BYTES_MAX).contains(&text.len());
     if fits && text.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -278,19 +197,16 @@ fn shards(given: Option<u16>, pin: &Pin, cores: usize) -> Result<NonZeroU16, Con
     Ok(NonZeroU16::new(count).unwrap_or(NonZeroU16::MIN))
 }
 
-fn moves(
-    slots_max: Option<u32>,
-    bytes_per_second: Option<ByteCount>,
-    steps_per_second: Option<u32>,
-    shards: NonZeroU16,
-) -> Result<MoveBudget, ConfigError> {
-    let slots_max = slots_max.unwrap_or(MoveBudget::SLOTS_EACH * u32::from(shards.get()));
+fn moves(settings: &Settings, shards: NonZeroU16) -> Result<MoveBudget, ConfigError> {
+    let slots_max =
+        settings.move_slots_max.unwrap_or(MoveBudget::SLOTS_EACH * u32::from(shards.get()));
     within("move-slots-max", slots_max.into(), 1, Slot::COUNT.into(), "slots")?;
-    let bytes_per_second = bytes_per_second.map_or(0, |count| count.0);
+    let bytes_per_second = settings.move_bytes_per_second.map_or(0, |count| count.0);
     if bytes_per_second != 0 {
         within("move-bytes-per-second", bytes_per_second, MOVE_BYTES_LOWEST, 1 << 40, BYTES)?;
     }
-    let steps_per_second = steps_per_second.map_or(MoveBudget::STEPS_PER_SECOND, u64::from);
+    let steps_per_second =
+        settings.move_steps_per_second.map_or(MoveBudget::STEPS_PER_SECOND, u64::from);
     if steps_per_second != 0 {
         // With fewer, a node could not hand its slots over within the default of `--drain`.
         within("move-steps-per-second", steps_per_second, 1000, 1_000_000, "steps")?;

@@ -37,7 +37,7 @@ impl DataDirectory {
         let names = folder.names()?;
         let opening = Opening::new(folder, &config.name)?;
         // The name that a node has unless told follows its address, which may change.
-        if opening.node.name != config.name && config.name != config.advertise_peer.to_string() {
+        if opening.node.name != config.name && !config.has_default_name() {
             return Err(DiskError::OtherNode(opening.node.name));
         }
         match (keeps, opening.reader.bytes()) {

@@ -46,6 +46,7 @@ pub use context::members::{Calls, Members, NodeView, PeerView, Roll, Wish};
 pub use context::settings::{Acks, Doors};
 pub use maintenance::move_queue::MoveBudget;
 pub use mesh::batch::MeshBatch;
+pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use probe::{Probe, SlotProbe};
 pub use slots::change_feed::{ChangeListener, Delta, SlotChange};
 pub(crate) use slots::eviction::RELIEVED_PERCENT;
@@ -111,6 +112,11 @@ impl Shard {
     /// Says how clients reach the node: as [`Doors::default`] unless said.
     pub fn set_doors(&mut self, doors: Doors) {
         self.around.context.settings.doors = doors;
+    }
+
+    /// Says how long a command waits for the leader of its slot: [`DEADLINE`] unless said.
+    pub fn set_leader_wait(&mut self, wait: std::time::Duration) {
+        self.clients.set_leader_wait(wait);
     }
 
     /// Says how long scripts may run, and by which clock: as [`ScriptTime::default`] unless said.

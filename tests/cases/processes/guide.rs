@@ -36,12 +36,19 @@ fn examples(page: &str) -> Vec<String> {
     found
 }
 
+/// A `PATH` in which our programs come first.
+pub(crate) fn path_with_programs() -> String {
+    let programs = piccolo().parent().map(PathBuf::from).expect("a program has a folder");
+    format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default())
+}
+
 /// Runs a command as a shell would, with our programs in its path.
 fn shell(command: &str, folder: &Path) -> Command {
-    let programs = piccolo().parent().map(PathBuf::from).expect("a program has a folder");
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
     let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("exec {command}")]).env("PATH", path).env(MARK, folder);
+    shell
+        .args(["-c", &format!("exec {command}")])
+        .env("PATH", path_with_programs())
+        .env(MARK, folder);
     shell.current_dir(folder);
     shell
 }
@@ -115,7 +122,7 @@ fn the_file_of_the_guide_is_read() {
     fs::write(&path, file).unwrap();
     let command = format!("piccolo serve --config {} --print-config", path.display());
     let said = run_well(&mut shell(&command, &folder));
-    for wanted in ["name = \"anna\"", "max-memory = \"4g\"", "expect = 2"] {
+    for wanted in ["name = \"anna\"", "max-memory = \"4g\"", "expect = 3"] {
         assert!(said.contains(wanted), "{said}");
     }
 }

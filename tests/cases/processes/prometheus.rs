@@ -139,7 +139,7 @@ fn strings(list: &Value, field: &str, meant: impl Fn(&Value) -> bool) -> BTreeSe
 
 /// A running Prometheus. Its API is spoken to as an admin listener is: both are plain HTTP.
 #[derive(Debug)]
-struct Prometheus {
+pub(crate) struct Prometheus {
     api: Admin,
     _process: Process,
 }
@@ -149,6 +149,19 @@ impl Prometheus {
     /// lines about the token in effect if `token` names its file.
     #[track_caller]
     fn start(admins: impl Iterator<Item = SocketAddr>, folder: &Path, token: Option<&str>) -> Self {
+        let api = Admin(SocketAddr::from(([127, 0, 0, 1], ports::free())));
+        Self::start_by(Command::new("prometheus"), api, admins, folder, token)
+    }
+
+    /// As [`Self::start`], by a command that may run it elsewhere.
+    #[track_caller]
+    pub(crate) fn start_by(
+        mut command: Command,
+        api: Admin,
+        admins: impl Iterator<Item = impl ToString>,
+        folder: &Path,
+        token: Option<&str>,
+    ) -> Self {
         let mut config = fs::read_to_string(shipped()).expect("read the shipped file");
         if let Some(token) = token {
             config = config.replace("# authorization:", "authorization:");
@@ -160,8 +173,6 @@ impl Prometheus {
         }
         let path = folder.join("prometheus.yml");
         fs::write(&path, config.replace("15s", "1s")).expect("write the configuration");
-        let api = Admin(SocketAddr::from(([127, 0, 0, 1], ports::free())));
-        let mut command = Command::new("prometheus");
         command.arg(format!("--config.file={}", path.display()));
         command.arg(format!("--storage.tsdb.path={}", folder.join("tsdb").display()));
         command.arg(format!("--web.listen-address={}", api.0));
@@ -175,7 +186,7 @@ impl Prometheus {
 
     /// Waits until a query has exactly so many series above 0; the values of one label in them.
     #[track_caller]
-    fn until_up(&self, query: &str, label: &str, count: usize) -> BTreeSet<String> {
+    pub(crate) fn until_up(&self, query: &str, label: &str, count: usize) -> BTreeSet<String> {
         let mut above = String::new();
         for byte in format!("{query} > 0").bytes() {
             write!(above, "%{byte:02X}").unwrap();

@@ -2,6 +2,7 @@
 //! again where it has moved, or where a node has fallen and that is safe.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
@@ -12,7 +13,7 @@ use piccolo_schema::slot_message::Route;
 
 use super::Clients;
 use super::reply_order::{Asked, ReplyTo, State};
-use super::requests::{Asking, RETRY, Ways, patience};
+use super::requests::{Asking, LeaderWait, RETRY, Ways};
 use super::session::Pause;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
@@ -26,6 +27,10 @@ use crate::shard::task::Ask;
 use crate::store::HELD_BYTES_MIN;
 
 impl Clients {
+    pub(crate) fn set_leader_wait(&mut self, wait: Duration) {
+        self.requests.leader_wait = LeaderWait(wait);
+    }
+
     /// A command on one slot that may be elsewhere, or behind something that is waited for: false
     /// if it has to wait, so that it overtakes nothing.
     pub(super) fn ask_in_order(
@@ -73,7 +78,7 @@ impl Clients {
             }
             Cow::Owned(body) => body.into(),
         };
-        let until = around.context.now.moment + patience(body.len());
+        let until = self.requests.leader_wait.until(around.context.now.moment, body.len());
         let head = Head { slot, database, kind, resp3, fence: 0, source: around.source(), until };
         let id = self.requests.insert(Asking::new(head, write, body, reply_to));
         self.send(slots, around, id, None);
@@ -232,8 +237,9 @@ impl Clients {
     fn ask_again(&mut self, around: &mut Around, id: u64) {
         self.decline(around, id);
         let Some(id) = self.requests.renumber(id) else { return };
+        let until = self.requests.leader_wait.until(around.context.now.moment, 0);
         let Some(asking) = self.requests.get_mut(id) else { return };
-        asking.head.until = asking.head.until.min(around.context.now.moment + DEADLINE);
+        asking.head.until = asking.head.until.min(until);
         // What is sent from now on does not count as sent to where this one was.
         let sent = asking.head;
         self.requests.rounds.end(&sent);

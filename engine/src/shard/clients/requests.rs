@@ -59,10 +59,22 @@ impl Asking {
     }
 }
 
-/// How long the answer to a command of so many bytes is waited for.
-#[inline]
-pub(super) fn patience(bytes: usize) -> Duration {
-    DEADLINE + Duration::from_millis((bytes / PATIENT_BYTES) as u64)
+/// How long the answer to a short command is waited for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LeaderWait(pub(super) Duration);
+
+impl Default for LeaderWait {
+    fn default() -> Self {
+        Self(DEADLINE)
+    }
+}
+
+impl LeaderWait {
+    /// When a command of so many bytes that is asked `now` is given up.
+    #[inline]
+    pub(super) fn until(self, now: Moment, bytes: usize) -> Moment {
+        now + (self.0 + Duration::from_millis((bytes / PATIENT_BYTES) as u64))
+    }
 }
 
 /// Everything that is asked and not answered.
@@ -78,6 +90,7 @@ pub(crate) struct Requests {
     parked: BTreeMap<Slot, Parked>,
     /// When requests were last looked through for overdue ones.
     looked: Moment,
+    pub(super) leader_wait: LeaderWait,
     pub(super) rounds: Rounds,
     /// Memory that short bodies share.
     pub(super) bodies: Arena,

@@ -29,8 +29,8 @@ pub(crate) enum ClusterError {
     Busy,
     /// Nobody took the command in time.
     #[error(
-        "CLUSTERDOWN slot {0} has no leader that could be reached for 5 s. Nothing was changed; \
-         try again."
+        "CLUSTERDOWN slot {0} has no leader that could be reached in time (--leader-wait). \
+         Nothing was changed; try again."
     )]
     NotServed(Slot),
     /// A member would misread it.

@@ -9,8 +9,12 @@ use piccolo_schema::time::Moment;
 
 use crate::shard::stream::StreamKey;
 
-/// Time that a client waits for an answer at most. Longer than a failover or a move takes.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(5);
+/// Time that a client waits for an answer unless set. Longer than a failover or a move takes.
+pub const DEADLINE: Duration = Duration::from_secs(5);
+
+/// What may be set at most. Every node keeps its fences for four times [`DEADLINE`], and no request
+/// may outlive one, though the longest is given 8 s more.
+pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Work for the shard that holds a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

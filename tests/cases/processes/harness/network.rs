@@ -1,6 +1,6 @@
 //! Network namespaces on one bridge, so that a case can pull a node's cable.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{self, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -46,6 +46,14 @@ impl Network {
     /// Address of the node in namespace `at`.
     pub(crate) fn address(&self, at: usize, port: u16) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::new(10, 99, self.net, at as u8 + 1), port))
+    }
+
+    /// Gives namespace `at` an address of IPv6, too.
+    pub(crate) fn add_ipv6(&self, at: usize) -> IpAddr {
+        let (space, address) = (&self.spaces[at], format!("fd99::{}", at + 1));
+        let (subnet, guest) = (format!("{address}/64"), format!("{space}g"));
+        ip(&["-n", space, "addr", "add", &subnet, "dev", &guest, "nodad"]);
+        address.parse().unwrap()
     }
 
     /// The words in front of a command that shall run in namespace `at`.

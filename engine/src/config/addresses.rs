@@ -1,0 +1,151 @@
+//! Where a node listens, and where it tells others to come.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use super::Config;
+use super::error::ConfigError;
+use super::flags::Settings;
+use super::host::{Address, Host};
+use super::lookup::Lookup;
+use super::system::wildcard;
+
+const CLIENT_PORT: u16 = 7379;
+const PEER_PORT: u16 = 7380;
+const ADMIN_PORT: u16 = 7381;
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// All addresses of a node, looked up and filled in.
+pub(super) struct Addresses {
+    pub(super) client: SocketAddr,
+    pub(super) cluster_client: SocketAddr,
+    pub(super) peer: SocketAddr,
+    pub(super) admin: SocketAddr,
+    pub(super) advertise_client: SocketAddr,
+    pub(super) advertise_cluster_client: SocketAddr,
+    pub(super) advertise_peer: SocketAddr,
+}
+
+impl Addresses {
+    /// Those of settings from which nothing is [`missing`].
+    pub(super) fn of(settings: &Settings, lookup: &Lookup<'_>) -> Result<Self, ConfigError> {
+        let host = match &settings.host {
+            Some(host) => lookup.own("host", &host.at(PEER_PORT))?.ip(),
+            None => LOOPBACK,
+        };
+        // On its own machine a node is also asked at localhost.
+        let wide = if host.is_loopback() { host } else { wildcard(host) };
+        let watched =
+            if is_admin_guarded(settings) || host.is_loopback() { wide } else { LOOPBACK };
+        let listen = |flag, given: &Option<Address>, default: SocketAddr| {
+            given.as_ref().map_or(Ok(default), |given| lookup.own(flag, given))
+        };
+        let client = listen("client", &settings.client, (wide, CLIENT_PORT).into())?;
+        let cluster_client = listen("cluster-client", &settings.cluster_client, beside(client))?;
+        let peer = listen("peer", &settings.peer, (host, PEER_PORT).into())?;
+        let admin = listen("admin", &settings.admin, (watched, ADMIN_PORT).into())?;
+        distinct(&[
+            ("client", client),
+            ("cluster-client", cluster_client),
+            ("peer", peer),
+            ("admin", admin),
+        ])?;
+        let tell = |flag, given: &Option<Address>, default| {
+            let address = given.as_ref().map_or(Ok(default), |given| lookup.any(flag, given))?;
+            has_port(flag, address).map(|()| address)
+        };
+        let advertise_client =
+            tell("advertise-client", &settings.advertise_client, reached(client, host))?;
+        // Whoever has said where clients come has said it for both doors.
+        let outside = reached(cluster_client, advertise_client.ip());
+        let advertise_cluster_client =
+            tell("advertise-cluster-client", &settings.advertise_cluster_client, outside)?;
+        let advertise_peer = tell("advertise-peer", &settings.advertise_peer, reached(peer, host))?;
+        Ok(Self {
+            client,
+            cluster_client,
+            peer,
+            admin,
+            advertise_client,
+            advertise_cluster_client,
+            advertise_peer,
+        })
+    }
+}
+
+impl Config {
+    /// Where others are told that the admin listener is.
+    pub fn advertise_admin(&self) -> SocketAddr {
+        reached(self.admin, self.advertise_peer.ip())
+    }
+
+    /// Whether the node is called as it would be without `--name`.
+    pub fn has_default_name(&self) -> bool {
+        self.name == default_name(self.host.as_ref(), self.advertise_peer)
+    }
+}
+
+/// Nodes that share a machine differ in their ports.
+pub(super) fn default_name(host: Option<&Host>, peer: SocketAddr) -> String {
+    match host {
+        Some(Host::Name(name)) if peer.port() == PEER_PORT => name.clone(),
+        Some(Host::Name(name)) => format!("{name}:{}", peer.port()),
+        _ => peer.to_string(),
+    }
+}
+
+/// Each flag that has to be added to these addresses, once. No name is looked up for it.
+pub(super) fn missing(settings: &Settings) -> Vec<ConfigError> {
+    let open = |given: &Option<Address>, port| {
+        given.clone().or_else(|| Some(settings.host.as_ref()?.at(port))).filter(Address::is_open)
+    };
+    let mut missing = Vec::new();
+    if settings.requirepass.is_none() {
+        let client = open(&settings.client, CLIENT_PORT).map(|address| ("client", address));
+        let cluster = settings.cluster_client.clone().filter(Address::is_open);
+        let door = client.or(cluster.map(|address| ("cluster-client", address)));
+        missing.extend(door.map(|(flag, address)| ConfigError::OpenClient { flag, address }));
+        let peer = open(&settings.peer, PEER_PORT).filter(|_| settings.cluster_key.is_none());
+        missing.extend(peer.map(|address| ConfigError::OpenPeer { address }));
+    }
+    let admin = settings.admin.clone().filter(|at| at.is_open() && !is_admin_guarded(settings));
+    missing.extend(admin.map(|address| ConfigError::OpenAdmin { address }));
+    for (flag, advertised, listener) in [
+        ("client", &settings.advertise_client, &settings.client),
+        ("cluster-client", &settings.advertise_cluster_client, &None),
+        ("peer", &settings.advertise_peer, &settings.peer),
+    ] {
+        let told = advertised.as_ref().or(listener.as_ref().filter(|_| settings.host.is_none()));
+        let useless = told.filter(|address| address.is_wildcard()).cloned();
+        missing.extend(useless.map(|address| ConfigError::NotAnAddress { flag, address }));
+    }
+    missing
+}
+
+fn is_admin_guarded(settings: &Settings) -> bool {
+    settings.admin_token.is_some() || settings.admin_open_probes == Some(true)
+}
+
+/// Where a listener is reached on a machine that is known by `host`.
+fn reached(listener: SocketAddr, host: IpAddr) -> SocketAddr {
+    if listener.ip().is_unspecified() { SocketAddr::new(host, listener.port()) } else { listener }
+}
+
+/// Where the cluster door is by default: nodes that share a machine differ in their client port.
+fn beside(client: SocketAddr) -> SocketAddr {
+    SocketAddr::new(client.ip(), client.port().checked_add(3).unwrap_or(CLIENT_PORT + 3))
+}
+
+/// Whether every listener has a port, and none of them that of another.
+fn distinct(listeners: &[(&'static str, SocketAddr)]) -> Result<(), ConfigError> {
+    for (place, &(one, address)) in listeners.iter().enumerate() {
+        has_port(one, address)?;
+        if let Some(&(other, _)) = listeners[place + 1..].iter().find(|(_, a)| *a == address) {
+            return Err(ConfigError::SamePort { one, other, address });
+        }
+    }
+    Ok(())
+}
+
+fn has_port(flag: &'static str, address: SocketAddr) -> Result<(), ConfigError> {
+    if address.port() == 0 { Err(ConfigError::NoPort { flag, address }) } else { Ok(()) }
+}

@@ -1,0 +1,115 @@
+//! Machines and addresses as people write them: by number or by name.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+
+use piccolo_program::value::is_host_and_port;
+
+/// A machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Host {
+    /// By its address.
+    Ip(IpAddr),
+    /// By a name that is not looked up yet.
+    Name(String),
+}
+
+/// `HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Address {
+    /// Nothing is to be looked up.
+    Known(SocketAddr),
+    /// The name of a machine, and a port.
+    Named(String, u16),
+}
+
+impl Host {
+    pub(super) fn at(&self, port: u16) -> Address {
+        match self {
+            Self::Ip(ip) => Address::Known(SocketAddr::new(*ip, port)),
+            Self::Name(name) => Address::Named(name.clone(), port),
+        }
+    }
+}
+
+impl Address {
+    /// Whether other machines may reach it. What a name stands for can change between two starts.
+    pub(super) fn is_open(&self) -> bool {
+        match self {
+            Self::Known(address) => !address.ip().is_loopback(),
+            Self::Named(name, _) => !name.eq_ignore_ascii_case("localhost"),
+        }
+    }
+
+    /// Whether it stands for every address of the machine.
+    pub(super) fn is_wildcard(&self) -> bool {
+        matches!(self, Self::Known(address) if address.ip().is_unspecified())
+    }
+}
+
+impl FromStr for Host {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+            Ok(ip) if !ip.is_unspecified() => Ok(Self::Ip(ip)),
+            Err(_) if is_name(text) => Ok(Self::Name(text.into())),
+            _ => Err("write the name or the IP address by which others reach this machine, \
+                      without a port, such as db1"),
+        }
+    }
+}
+
+impl FromStr for Address {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let named = || {
+            let (name, port) = text.rsplit_once(':').filter(|(name, _)| is_name(name))?;
+            Some(Self::Named(name.into(), port.parse().ok()?))
+        };
+        let known = text.parse().ok().map(Self::Known);
+        known.or_else(named).ok_or("write HOST:PORT, such as 127.0.0.1:7380")
+    }
+}
+
+/// Digits and dots alone are a mistyped address, which the system would complete in its own way.
+fn is_name(text: &str) -> bool {
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    !is_number && is_host_and_port(&format!("{text}:1"))
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ip(ip) => ip.fmt(f),
+            Self::Name(name) => name.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Known(address) => address.fmt(f),
+            Self::Named(name, port) => write!(f, "{name}:{port}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_one_machine_without_a_port() {
+        for text in ["db1", "db-0.db.default.svc", "10.0.0.1", "fd00::1"] {
+            assert_eq!(text.parse::<Host>().unwrap().to_string(), text);
+        }
+        assert_eq!("[fd00::1]".parse::<Host>(), "fd00::1".parse());
+        for text in ["", "0.0.0.0", "::", "db1:7379", "10.0.1", "a b", "tcp://db1"] {
+            assert!(text.parse::<Host>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Names and routes as the system knows them, now or in a moment.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
+use std::time::{Duration, Instant};
+
+use piccolo_program::exit::say;
+
+use super::error::ConfigError;
+use super::lookup::Network;
+
+/// How long a name is waited for: twice what the DNS of Kubernetes keeps an answer.
+const PATIENCE: Duration = Duration::from_mins(1);
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+/// The machine that this runs on.
+pub(super) struct System;
+
+impl Network for System {
+    fn addresses(&self, host_and_port: &str) -> Vec<IpAddr> {
+        host_and_port.to_socket_addrs().into_iter().flatten().map(|found| found.ip()).collect()
+    }
+
+    fn is_own(&self, ip: IpAddr) -> bool {
+        UdpSocket::bind((ip, 0)).is_ok()
+    }
+
+    fn source_towards(&self, other: IpAddr) -> Option<IpAddr> {
+        let socket = UdpSocket::bind((wildcard(other), 0)).ok()?;
+        // This chooses a route, and sends nothing.
+        socket.connect((other, 1)).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    }
+
+    fn gateway(&self) -> Option<IpAddr> {
+        std::fs::read_to_string("/proc/net/route").ok()?.lines().find_map(|route| {
+            let mut fields = route.split_whitespace();
+            fields.nth(1).filter(|destination| *destination == "00000000")?;
+            let gateway = u32::from_str_radix(fields.next()?, 16).ok()?;
+            (gateway != 0).then(|| gateway.to_ne_bytes().into())
+        })
+    }
+}
+
+/// Every address of this machine in the family of `ip`.
+pub(super) fn wildcard(ip: IpAddr) -> IpAddr {
+    if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+}
+
+/// Tries for as long as a name may still come to be known, and says once what it waits for.
+#[expect(clippy::disallowed_methods, reason = "nothing tells when a name is known")]
+pub(super) fn patiently<T>(attempt: impl Fn() -> Result<T, ConfigError>) -> Result<T, ConfigError> {
+    let (began, mut is_told) = (Instant::now(), false);
+    loop {
+        let error = match attempt() {
+            Err(error) if error.may_pass() && began.elapsed() < PATIENCE => error,
+            outcome => return outcome,
+        };
+        if !std::mem::replace(&mut is_told, true) {
+            say(&format!("piccolo: waiting up to {} s: {error}\n", PATIENCE.as_secs()));
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+}

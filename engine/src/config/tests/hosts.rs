@@ -1,0 +1,46 @@
+//! Nodes that other machines reach.
+
+use super::{config, refusal};
+
+/// The name, the listeners for clients, peers and operators, and what cluster clients are told.
+fn addresses(line: &str) -> String {
+    let it = config(&format!("--create --requirepass x {line}"));
+    format!("{} {} {} {} {}", it.name, it.client, it.peer, it.admin, it.advertise_cluster_client)
+}
+
+#[test]
+fn the_host_sets_every_address_that_is_not_given() {
+    assert_eq!(
+        addresses("--host 10.0.0.1"),
+        "10.0.0.1:7380 0.0.0.0:7379 10.0.0.1:7380 127.0.0.1:7381 10.0.0.1:7382"
+    );
+    assert_eq!(
+        addresses("--host fd00::1 --admin-open-probes --peer [::]:9"),
+        "[fd00::1]:9 [::]:7379 [::]:9 [::]:7381 [fd00::1]:7382"
+    );
+    assert_eq!(
+        addresses("--host localhost --peer localhost:9"),
+        "localhost:9 127.0.0.1:7379 127.0.0.1:9 127.0.0.1:7381 127.0.0.1:7382"
+    );
+}
+
+#[test]
+fn every_address_takes_a_name() {
+    let advertised = ["advertise-client", "advertise-cluster-client", "advertise-peer"];
+    for flag in ["client", "cluster-client", "peer", "admin"].into_iter().chain(advertised) {
+        let with = |host| config(&format!("--create --{flag} {host}:9"));
+        assert_eq!(with("localhost"), with("127.0.0.1"));
+    }
+}
+
+#[test]
+fn all_that_is_missing_is_named_at_once() {
+    let told = refusal("--client 0.0.0.0:1 --peer 0.0.0.0:2 --admin 0.0.0.0:3");
+    assert!(told.starts_with("6 things to mend: (1) say --create"), "{told}");
+    for flag in ["requirepass", "cluster-key", "admin-token", "advertise-client", "advertise-peer"]
+    {
+        assert!(told.contains(&format!("--{flag}")), "{flag}: {told}");
+    }
+    let told = refusal("--create --host db1");
+    assert!(told.starts_with("2 things to mend: (1) --client db1:7379 is open"), "{told}");
+}

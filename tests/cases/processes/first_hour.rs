@@ -1,0 +1,77 @@
+//! What somebody meets who tries a second node, and ends it in one way or another.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::harness::cluster::SETTLE_LIMIT;
+use crate::harness::process::{folder, piccolo, run_well};
+use crate::harness::tools::feed;
+use crate::harness::{Node, Stopwatch, until};
+
+/// `a` and `b`, ready.
+fn pair(flag: &str) -> [Node; 2] {
+    let folder = folder("first-hour");
+    let node =
+        |name, start| Node::new(name, &folder).flags([start, flag, "--move-steps-per-second=0"]);
+    let first = node("a", "--create");
+    let join = format!("--join={}", first.peer);
+    let mut nodes = [first, node("b", &join)];
+    nodes.iter_mut().for_each(Node::start);
+    nodes.iter_mut().for_each(Node::wait_ready);
+    nodes
+}
+
+#[test]
+fn a_stopped_node_is_not_awaited_after_its_grace_and_can_be_removed() {
+    let [a, mut b] = pair("--down-grace=1");
+    let ask = |words: &[&str]| {
+        run_well(Command::new(piccolo()).args(words).arg(format!("--admin={}", a.admin.0)))
+    };
+    // The terminal of the one is closed, which ends nothing.
+    a.running().signal("HUP");
+    b.stop();
+    let said = until(SETTLE_LIMIT, "the grace is over", || {
+        let said = ask(&["status"]);
+        if said.contains("b has stopped, and the others go on") { Ok(said) } else { Err(said) }
+    });
+    assert!(said.starts_with("OK: ") && !said.contains("back"), "{said}");
+    assert_eq!(ask(&["remove", "b"]), "b is removed\n");
+    assert_eq!(a.admin.members().unwrap()["b"], "left");
+    b.start();
+    b.wait_ready();
+    assert_eq!(a.running().printed().matches("a is ready for clients").count(), 1);
+}
+
+#[test]
+fn a_command_waits_for_a_leader_as_long_as_it_is_set() {
+    let [a, mut b] = pair("--leader-wait=300");
+    b.kill();
+    let mut client = a.connect();
+    let refused = (0..100).find_map(|key| {
+        let watch = Stopwatch::start();
+        let error = client.call(&["GET", &key.to_string()]).error()?.to_owned();
+        Some((error, watch.passed()))
+    });
+    let (error, waited) = refused.expect("b led half of the keys");
+    assert!(error.starts_with("CLUSTERDOWN") && error.contains("--leader-wait"), "{error}");
+    assert!((Duration::from_millis(250)..Duration::from_secs(3)).contains(&waited), "{waited:?}");
+}
+
+#[test]
+fn leave_without_arguments_asks_at_a_terminal() {
+    let [_a, b] = pair("--replicas=1");
+    let typed = folder("typed").join("answer");
+    let answer = |text: &str| {
+        fs::write(&typed, text).unwrap();
+        let mut terminal = Command::new("script");
+        terminal.args(["-qec", "\"$PROGRAM\" leave", "/dev/null"]).env("PROGRAM", piccolo());
+        let out = feed(terminal.env("PICCOLO_ADMIN", b.admin.0.to_string()), &typed);
+        String::from_utf8(out.stdout).unwrap()
+    };
+    let said = answer("\n");
+    assert!(said.contains("Take b (at ") && said.contains("nothing was changed"), "{said}");
+    assert_eq!(b.admin.members().unwrap()["b"], "alive");
+    let said = answer("y\n");
+    assert!(said.contains("b has left"), "{said}");
+}

@@ -1,0 +1,169 @@
+//! The recipe for three machines, run from its page. A machine is a network namespace with an
+//! `/etc/hosts` of its own, and a folder that stands for its root.
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::guide::path_with_programs;
+use crate::harness::cluster::SETTLE_LIMIT;
+use crate::harness::network::Network;
+use crate::harness::process::{folder, run, run_well};
+use crate::harness::{Admin, Process, until};
+use crate::prometheus::Prometheus;
+
+const PAGE: &str = include_str!("../../../docs/guide/three-machines.md");
+const NODES: [&str; 4] = ["db1", "db2", "db3", "db4"];
+/// The machine of the operator, and of Prometheus.
+const DESK: usize = NODES.len();
+const READY: &str = "is ready for clients at";
+
+#[test]
+fn the_same_lines_start_restart_and_grow_a_cluster_that_is_watched_from_elsewhere() {
+    let site = Site::new();
+    for at in 0..=DESK {
+        let as_debian = |of| if of == at { [127, 0, 1, 1].into() } else { site.ipv4(of) };
+        site.write_hosts(at, as_debian);
+    }
+    let mut nodes = Vec::from([0, 1, 2].map(|at| site.start(at)));
+    let prometheus = site.prometheus();
+    all_say(&nodes, READY);
+    site.says(&line("SET greeting"), "OK");
+
+    nodes[0].signal("TERM");
+    assert!(nodes[0].wait(SETTLE_LIMIT).success());
+    nodes[0] = site.start(0);
+    nodes.push(site.start(3));
+    all_say(&nodes, READY);
+    site.says(&line("piccolo status"), "members  4 alive");
+    assert!(prometheus.until_up("piccolo_ready", "node", 4).iter().eq(NODES));
+
+    nodes.clear();
+    nodes.extend([2, 3, 1].map(|at| site.start(at)));
+    site.says(&line("piccolo status").replace("--check", ""), "start db1 again under its name");
+    let members = site.says(&line("piccolo status").replace("status --check", "members"), "dead");
+    assert!(!members.contains(":0 "), "{members}");
+    nodes.push(site.start(0));
+    site.says(&line("GET greeting"), "good day");
+}
+
+#[test]
+fn containers_come_back_at_other_addresses_before_their_names_follow() {
+    let site = Site::new();
+    let everywhere =
+        |ip: &dyn Fn(usize) -> IpAddr| (0..=DESK).for_each(|at| site.write_hosts(at, ip));
+    let nodes = [0, 1, 2].map(|at| site.start(at));
+    all_say(&nodes, "no address is known for db");
+    everywhere(&|of| site.ipv4(of));
+    all_say(&nodes, READY);
+    site.says(&line("SET greeting"), "OK");
+    for node in &nodes {
+        node.signal("TERM");
+    }
+    for mut node in nodes {
+        node.wait(SETTLE_LIMIT);
+    }
+
+    let ipv6: Vec<_> = (0..=DESK).map(|at| site.network.add_ipv6(at)).collect();
+    for at in 0..DESK {
+        site.write_hosts(at, |of| if of == at { ipv6[of] } else { site.ipv4(of) });
+    }
+    let nodes = [0, 1, 2].map(|at| site.start(at));
+    all_say(&nodes, "entered ");
+    everywhere(&|of| ipv6[of]);
+    site.says(&line("GET greeting"), "good day");
+    drop(nodes);
+
+    // Each gets the address that its neighbour had.
+    everywhere(&|of| ipv6[(of + 1) % 3]);
+    let _nodes = [0, 1, 2].map(|node| site.start_in(node, (node + 1) % 3));
+    site.says(&line("GET greeting"), "good day");
+}
+
+/// The blocks of commands on the page, with paths that begin in a machine's folder.
+fn blocks() -> impl Iterator<Item = String> {
+    let blocks = PAGE.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
+    blocks.map(|block| block.replace("/etc/", "etc/").replace("/var/", "var/"))
+}
+
+fn line(with: &str) -> String {
+    blocks().collect::<String>().lines().find(|line| line.contains(with)).expect(with).to_owned()
+}
+
+#[track_caller]
+fn all_say(nodes: &[Process], text: &str) {
+    for node in nodes {
+        until(SETTLE_LIMIT, text, || {
+            let said = node.printed();
+            said.contains(text).then_some(()).ok_or(said)
+        });
+    }
+}
+
+/// Machines that have the files of the page, and know no names yet.
+struct Site {
+    network: Network,
+    roots: Vec<PathBuf>,
+}
+
+impl Site {
+    fn new() -> Self {
+        let roots: Vec<_> = (0..=DESK).map(|_| folder("machine")).collect();
+        let settings = blocks().next().unwrap();
+        run_well(Command::new("sh").args(["-ec", &settings]).current_dir(&roots[0]));
+        fs::write(roots[0].join("etc/hosts"), "").unwrap();
+        fs::write(roots[0].join("etc/nsswitch.conf"), "hosts: files\n").unwrap();
+        for root in &roots[1..] {
+            run_well(Command::new("cp").arg("-a").arg(roots[0].join("etc")).arg(root));
+        }
+        Self { network: Network::new(roots.len()), roots }
+    }
+
+    fn ipv4(&self, at: usize) -> IpAddr {
+        self.network.address(at, 0).ip()
+    }
+
+    fn write_hosts(&self, at: usize, ip: impl Fn(usize) -> IpAddr) {
+        let lines: Vec<_> =
+            (0..).zip(NODES).map(|(of, name)| format!("{} {name}\n", ip(of))).collect();
+        fs::write(self.roots[at].join("etc/hosts"), lines.concat()).unwrap();
+    }
+
+    /// A command with the files of machine `at`, in namespace `space`, which has its own mounts.
+    fn shell(&self, at: usize, space: usize, command: &str) -> Command {
+        let names = "for file in etc/hosts etc/nsswitch.conf; do mount --bind $file /$file; done";
+        let [ip, inside @ ..] = self.network.inside(space);
+        let mut shell = Command::new(ip);
+        shell.args(inside).args(["sh", "-ec", &format!("{names}; exec {command} \"$@\""), "sh"]);
+        shell.env_clear().env("PATH", path_with_programs()).current_dir(&self.roots[at]);
+        shell
+    }
+
+    fn start(&self, at: usize) -> Process {
+        self.start_in(at, at)
+    }
+
+    fn start_in(&self, at: usize, space: usize) -> Process {
+        let command = self.shell(at, space, &line(&format!("--host {}", NODES[at])));
+        Process::start(NODES[at], command, &folder("life"))
+    }
+
+    fn prometheus(&self) -> Prometheus {
+        let admins = NODES.iter().map(|name| format!("{name}:7381"));
+        let (root, token) = (&self.roots[DESK], Some("etc/piccolo/admin.token"));
+        let api = Admin(self.network.address(DESK, 9090));
+        Prometheus::start_by(self.shell(DESK, DESK, "prometheus"), api, admins, root, token)
+    }
+
+    /// Repeats a command at the desk until it succeeds and says `text`. Returns all that it said.
+    #[track_caller]
+    fn says(&self, command: &str, text: &str) -> String {
+        let password = "$(grep requirepass etc/piccolo.toml | cut -d'\"' -f2)";
+        let mut command = self.shell(DESK, DESK, &command.replace("PASSWORD", password));
+        until(SETTLE_LIMIT, text, || match run(&mut command) {
+            (ended, said) if ended.success() && said.contains(text) => Ok(said),
+            (_, said) => Err(said),
+        })
+    }
+}
