@@ -17,6 +17,8 @@ struct Frame {
     refuse @2 :Refusal;        # instead of a welcome, or of anything later: the connection closes
     requests @3 :List(Request);
     replies @4 :List(Reply);   # in the order of the requests
+    poll @5 :Poll;
+    news @6 :News;
   }
 }
 
@@ -177,4 +179,50 @@ enum Reason {
   busy @5;                     # too much waits; try again
   unauthorised @6;
   leaving @7;                  # this node takes no new connections
+}
+
+# Watching (docs/watchers.md). Where hello and welcome have feature bit 9, the client sends nothing
+# but polls. Each is answered by one frame of news from every shard of the node, in any order.
+
+struct Poll {
+  database @0 :UInt8;
+  prefix @1 :Data;
+  cursors @2 :List(UInt64);    # by shard, of the last news; none at first
+  fromNow @3 :Bool;            # without cursors: leave out the steps that are kept already
+  membersDigest @4 :UInt64;    # of the last news of shard 0
+}
+
+struct News {
+  node @0 :Id;
+  shard @1 :UInt16;
+  shards @2 :UInt16;
+  cursor @3 :UInt64;
+  hasMore @4 :Bool;
+  steps @5 :List(Step);
+  membersDigest @6 :UInt64;
+  members @7 :List(Member);    # from shard 0, if the digest is not that of the poll
+}
+
+struct Member {
+  id @0 :Id;
+  client @1 :Text;             # address, advertised
+}
+
+# The slot at the committed version `to` is the slot at `from` with these edits, all made at `to`.
+struct Step {
+  slot @0 :UInt16;
+  era @1 :UInt64;
+  from @2 :UInt64;
+  to @3 :UInt64;
+  edits @4 :List(Edit);        # those that the poll asks for
+}
+
+struct Edit {
+  database @0 :UInt8;
+  key @1 :Data;
+  union {
+    clear @2 :Void;            # no key of the database is left in the slot
+    delete @3 :Void;
+    put @4 :Entry;
+  }
 }

@@ -32,6 +32,9 @@ pub const ROLL_CALLS: u64 = 1 << 7;
 /// It began this life with a log of an earlier one.
 pub const BRINGS_ENTRIES: u64 = 1 << 8;
 
+/// It answers the polls of watchers. Said to native clients alone, and by one that is a watcher.
+pub const WATCHING: u64 = 1 << 9;
+
 /// What this build can do.
 pub const SPOKEN: u64 =
     DATABASES | SCRIPT_TEXTS | SHORT_HEARTBEATS | SHORT_CURSORS | MAKES_ROOM | ROLL_CALLS;

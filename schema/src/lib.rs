@@ -9,6 +9,7 @@
 //! * [`framing`]: a byte stream cut into whole messages, incrementally and bounded.
 //! * [`link`]: the messages of a link between two nodes as Rust values.
 //! * [`kv`]: what a native client and a node say to each other, as Rust values.
+//! * [`watch`]: what a watcher and a node say to each other.
 //! * [`slot_message`]: what the replicas of a slot say to each other.
 //! * [`generated`]: what `regenerate.sh` makes of the `.capnp` files; gossip reads and writes its
 //!   own datagrams with it.
@@ -27,6 +28,7 @@ pub mod limits;
 pub mod link;
 pub mod slot_message;
 pub mod time;
+pub mod watch;
 
 /// Code made from the `.capnp` files by `schema/regenerate.sh`; never edited.
 #[allow(

@@ -82,6 +82,7 @@ impl Shard {
             clients.ask_elsewhere(around, *node);
         }
         maintenance.tend(slots, around, &roll);
+        slots.tend_history(around.context.now.moment);
         if let Some(disk) = &slots.feed.disk {
             disk.publish(&around.context.published().journal);
         }

@@ -35,7 +35,7 @@ pub const PROTOCOL: (u16, u16) = (1, 1);
 pub struct Hello<'a> {
     /// Oldest and newest version of the protocol that the client speaks.
     pub protocol: (u16, u16),
-    /// One bit per optional feature; none is defined yet.
+    /// [`WATCHING`](crate::features::WATCHING), or nothing.
     pub features: u64,
     /// Empty for none.
     pub password: &'a [u8],
@@ -48,7 +48,7 @@ pub struct Hello<'a> {
 pub struct Welcome<'a> {
     /// The version of the protocol to speak.
     pub protocol: u16,
-    /// What the node can do: [`DATABASES`](crate::features::DATABASES), or nothing.
+    /// What the node can do: see [`features`](crate::features).
     pub features: u64,
     /// The cluster that the node belongs to.
     pub cluster: ClusterId,

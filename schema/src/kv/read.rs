@@ -145,6 +145,9 @@ pub fn read_in(
         wire::frame::Hello(hello) => Item::Hello(read_hello(hello?)?),
         wire::frame::Welcome(welcome) => Item::Welcome(read_welcome(welcome?)?),
         wire::frame::Refuse(refusal) => Item::Refuse(read_refusal(refusal?)?),
+        wire::frame::Poll(_) | wire::frame::News(_) => {
+            return Err(capnp::Error::failed("the hello was no watcher's".to_owned()).into());
+        }
         wire::frame::Requests(list) => {
             let list = list?;
             count("requests", list.len(), FRAME_ITEMS_MAX)?;

@@ -44,6 +44,7 @@ impl Console {
             Errand::SlowlogReset => context.slowlog.clear(),
             Errand::RememberScript(name, text) => slots.scripts.remember(*name, text),
             Errand::ForgetScripts => slots.scripts.forget(),
+            Errand::Poll(poll) => return slots.answer_poll(context, poll),
         }
         answer
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use piccolo_schema::time::Moment;
+use piccolo_schema::watch::Poll;
 
 use crate::command::script::texts::Name;
 use crate::measures::calls::CallResult;
@@ -38,6 +39,8 @@ pub(crate) enum Errand {
     RememberScript(Name, Arc<[u8]>),
     /// Know none.
     ForgetScripts,
+    /// Its news for a watcher, as a frame.
+    Poll(Poll),
 }
 
 /// Which connections CLIENT KILL means: those that match everything stated.

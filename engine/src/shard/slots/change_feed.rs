@@ -7,6 +7,8 @@ use std::fmt::Debug;
 use piccolo_schema::ids::{Era, Slot, Version};
 
 use super::durability::Durability;
+use super::history::History;
+use super::seat::Seat;
 use crate::disk::stand::{SlotState, Stand};
 use crate::shard::mesh::work::Work;
 use crate::store::Tables;
@@ -42,6 +44,7 @@ pub trait ChangeListener: Debug + Send {
 #[derive(Debug, Default)]
 pub(crate) struct ChangeFeed {
     pub(crate) disk: Option<Box<Durability>>,
+    pub(super) history: Option<Box<History>>,
     listeners: Vec<Box<dyn ChangeListener>>,
     is_heard: bool,
 }
@@ -55,6 +58,12 @@ impl ChangeFeed {
     /// Has every change go to the disk.
     pub(crate) fn log_to(&mut self, disk: Durability) {
         (self.disk, self.is_heard) = (Some(Box::new(disk)), true);
+    }
+
+    /// Has every change kept for watchers, or none.
+    pub(super) fn keep_history(&mut self, history: Option<History>) {
+        self.is_heard = history.is_some() || self.disk.is_some() || !self.listeners.is_empty();
+        self.history = history.map(Box::new);
     }
 
     /// Whether a command may be answered without a look at the disk.
@@ -75,9 +84,9 @@ impl ChangeFeed {
         self.is_heard
     }
 
-    /// Tells a change to everybody who listens.
+    /// Tells the change that `seat` has just had to everybody who listens.
     #[inline]
-    pub(super) fn publish(&mut self, change: &SlotChange<'_>) {
+    pub(super) fn publish(&mut self, change: &SlotChange<'_>, seat: &Seat) {
         if let Some(disk) = &mut self.disk {
             let SlotChange { slot, version, delta } = *change;
             match delta {
@@ -93,6 +102,13 @@ impl ChangeFeed {
                 }
             }
             disk.look_at_backlog();
+        }
+        if let Some(history) = &mut self.history {
+            let records = match change.delta {
+                Delta::Records(records) => Some(records),
+                Delta::Whole(..) => None,
+            };
+            history.note(change.slot, change.version, records, seat);
         }
         for listener in &mut self.listeners {
             listener.changed(change);

@@ -63,6 +63,7 @@ impl Slots {
         if self.feed.is_heard() {
             self.publish_recorded(place, version);
             self.scratch.changes.clear();
+            self.tell_watchers(place);
         }
     }
 
@@ -70,7 +71,7 @@ impl Slots {
         let (slot, seat) = (self.slot_at(place), &self.seats[place]);
         let changes = &self.scratch.changes;
         let delta = if changes.too_long { whole(seat) } else { Delta::Records(&changes.records) };
-        self.feed.publish(&SlotChange { slot, version, delta });
+        self.feed.publish(&SlotChange { slot, version, delta }, seat);
     }
 
     /// Hands what was changed to those who follow.
@@ -113,7 +114,7 @@ impl Slots {
             disk.follow(slot, records);
         }
         let delta = Delta::Records(records);
-        self.feed.publish(&SlotChange { slot, version, delta });
+        self.feed.publish(&SlotChange { slot, version, delta }, seat);
         Ok(())
     }
 
@@ -128,7 +129,7 @@ impl Slots {
         let (slot, seat) = (self.slot_at(place), &mut self.seats[place]);
         self.graves.push(seat.table.replace(&mut context.counters.tally, slot, with));
         let delta = whole(seat);
-        self.feed.publish(&SlotChange { slot, version, delta });
+        self.feed.publish(&SlotChange { slot, version, delta }, seat);
     }
 }
 

@@ -58,8 +58,9 @@ impl Slots {
         }
         self.scratch.effects = effects;
         self.look_at(around, place);
-        if let Some(piece) = unreadable {
-            self.get_again(around, place, piece, held.unwrap_or_default().last);
+        match unreadable {
+            Some(piece) => self.get_again(around, place, piece, held.unwrap_or_default().last),
+            None => self.tell_watchers(place),
         }
     }
 
@@ -185,6 +186,7 @@ impl Slots {
             &mut seat.gated,
             released(slot, seat.group.as_deref(), acks, disk),
         );
+        self.tell_watchers(place);
     }
 
     /// A snapshot that will never be whole is given back.

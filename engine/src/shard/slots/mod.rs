@@ -11,6 +11,7 @@ mod changing;
 pub(crate) mod durability;
 mod effects;
 pub(crate) mod eviction;
+mod history;
 mod logging;
 pub(crate) mod marks;
 pub(crate) mod plain;
@@ -24,6 +25,7 @@ mod serve;
 pub(crate) mod share;
 pub(crate) mod shelving;
 mod shortage;
+mod watchers;
 
 use std::collections::BTreeMap;
 

@@ -67,6 +67,7 @@ impl Slots {
         self.run_effect(around, place, Effect::Leads);
         self.run_effect(around, place, Effect::Serves);
         self.look_at(around, place);
+        self.tell_watchers(place);
     }
 
     /// The copy of a slot that is kept without a replica.

@@ -18,6 +18,8 @@ pub(crate) struct Shards {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Form {
     Text,
+    /// The answers as they are, one behind the other.
+    Frames,
     Count,
     /// The latest of all entries of slow logs, at most so many.
     Latest(usize),
@@ -33,6 +35,9 @@ impl Shards {
 
     pub(super) fn take(&mut self, answer: &[u8]) {
         self.missing -= 1;
+        if self.form == Form::Frames {
+            return self.text.extend_from_slice(answer);
+        }
         self.sum += value::integer(answer).unwrap_or(0);
         self.text.extend_from_slice(value::bulk(answer).unwrap_or_default());
         for entry in value::array_items(answer).into_iter().flatten() {
@@ -54,6 +59,7 @@ impl Shards {
                 Ok(text) => reply.verbatim(*b"txt", text),
                 Err(_) => reply.bulk(&self.text),
             },
+            Form::Frames => reply.raw(&self.text),
             Form::Count => reply.integer(self.sum),
             Form::Ok => reply.ok(),
             Form::Latest(count) => {

@@ -1,12 +1,13 @@
 //! The frames of a native client: preface, hello, then requests; and how its connection ends.
 
-use piccolo_schema::features::DATABASES;
+use piccolo_schema::features::{DATABASES, WATCHING};
 use piccolo_schema::kv::{
     Extent, Hello, Item, Malformed, PREFACE, PROTOCOL, Reason, Refusal, Welcome,
 };
 use piccolo_schema::limits::{
     FRAME_BYTES_AIM, FRAME_BYTES_MAX, HELLO_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX,
 };
+use piccolo_schema::watch::Poll;
 use piccolo_schema::{framing, kv};
 
 use super::get::look_ahead;
@@ -111,27 +112,11 @@ impl Clients {
             let Some(native) = self.native(key) else { return Ok(Stop::Waits) };
             let first = native.taken;
             let (head, value) = inbox.unread()[..frame + behind].split_at(frame);
-            look_ahead(slots, &around.context, head, first);
-            let mut fault = None;
-            let rest = kv::read_in(head, first, |database, item| {
-                if room == 0 {
-                    return false;
-                }
-                room -= 1;
-                if let Some(session) = self.connections.session(key) {
-                    session.database = database;
-                }
-                match self.take_native(slots, around, key, &item, value) {
-                    Ok(taken) => taken,
-                    Err(error) => {
-                        fault = Some(error);
-                        false
-                    }
-                }
-            })?;
-            if let Some(fault) = fault {
-                return Err(fault);
-            }
+            let rest = if native.is_watcher {
+                (!self.take_poll(slots, around, key, &Poll::read(head)?)).then_some(0)
+            } else {
+                self.take_items(slots, around, key, (head, value), first, &mut room)?
+            };
             let Some(native) = self.native(key) else { return Ok(Stop::Waits) };
             if let Some(next) = rest {
                 native.taken = next;
@@ -143,6 +128,38 @@ impl Clients {
             }
             inbox.consume(frame + behind);
         }
+    }
+
+    /// Takes the items of a frame from `first` on, while there is `room`. Returns the next.
+    #[inline]
+    fn take_items(
+        &mut self,
+        slots: &mut Slots,
+        around: &mut Around,
+        key: StreamKey,
+        (head, value): (&[u8], &[u8]),
+        first: u32,
+        room: &mut usize,
+    ) -> Result<Option<u32>, Fault> {
+        look_ahead(slots, &around.context, head, first);
+        let mut fault = None;
+        let rest = kv::read_in(head, first, |database, item| {
+            if *room == 0 {
+                return false;
+            }
+            *room -= 1;
+            if let Some(session) = self.connections.session(key) {
+                session.database = database;
+            }
+            match self.take_native(slots, around, key, &item, value) {
+                Ok(taken) => taken,
+                Err(error) => {
+                    fault = Some(error);
+                    false
+                }
+            }
+        })?;
+        fault.map_or(Ok(rest), Err)
     }
 
     /// The extent of the frame at the start of the inbox, once it is there with the value behind
@@ -236,7 +253,7 @@ impl Clients {
         let name = name.unwrap_or_else(|| context.me.to_string());
         let welcome = Welcome {
             protocol: newest.min(PROTOCOL.1),
-            features: DATABASES,
+            features: DATABASES | WATCHING,
             cluster: context.cluster,
             node: &name,
             value_bytes_max: context.settings.limits.bulk_bytes_max as u32,
@@ -247,6 +264,7 @@ impl Clients {
         session.name = hello.name.as_bytes().to_vec();
         if let Some(native) = &mut session.native {
             native.greeted = true;
+            native.is_watcher = hello.features & WATCHING != 0;
         }
         kv::write_welcome(&welcome, &mut outbox.bytes);
         Ok(())

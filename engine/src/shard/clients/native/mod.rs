@@ -6,6 +6,7 @@
 mod answer;
 mod frames;
 mod get;
+mod polls;
 mod replies;
 mod requests;
 mod scan;

@@ -14,6 +14,8 @@ pub(crate) struct Native {
     pub(super) counted: bool,
     pub(super) preface: bool,
     pub(super) greeted: bool,
+    /// It sends polls in place of requests.
+    pub(super) is_watcher: bool,
     /// Of the frame at the start of the inbox, if it is whole.
     pub(super) extent: Option<Extent>,
     /// Requests of that frame that have been taken.

@@ -1,0 +1,140 @@
+use std::time::Duration;
+
+use piccolo_ring::group::ANY_RING;
+use piccolo_schema::ids::{ClusterId, Era, NodeId, Term};
+use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, SlotMessage};
+use piccolo_schema::time::Now;
+
+use super::*;
+use crate::disk::message::DiskNews;
+use crate::disk::{DiskSettings, SyncPolicy};
+use crate::shard::testing::{alone, connect, leader, say};
+use crate::shard::{Control, Shard};
+use crate::store::record::Record;
+
+/// A shard, and somebody who polls it.
+struct Watched {
+    shard: Shard,
+    poll: Poll,
+}
+
+impl Watched {
+    fn new(shard: Shard) -> Self {
+        let mut watched = Self { shard, poll: Poll { from_now: true, ..Poll::default() } };
+        watched.steps();
+        watched
+    }
+
+    /// One that has got its slot at the number 5.
+    fn follower() -> Self {
+        let mut shard = alone(NodeId(1), Now::default());
+        shard.control(Control::Enter { cluster: ClusterId(7), create: false });
+        let mut follower = Self::new(shard);
+        follower.install(at(1, 5));
+        assert_eq!(follower.steps(), [(5, 5, 0)]);
+        follower
+    }
+
+    /// From where, to where, and with how many edits.
+    fn steps(&mut self) -> Vec<(u64, u64, usize)> {
+        let frame = self.shard.slots.answer_poll(&self.shard.around.context, &self.poll);
+        let news = News::read(&frame).unwrap().unwrap();
+        self.poll.cursors = vec![news.cursor];
+        news.steps.iter().map(|step| (step.from.seq, step.to.seq, step.edits.len())).collect()
+    }
+
+    fn hear(&mut self, term: Term, body: Body) {
+        let message = SlotMessage { slot: Slot::default(), era: Era::FIRST, term, body };
+        self.shard.slots.hear(&mut self.shard.around, NodeId(2), message);
+    }
+
+    fn install(&mut self, last: Version) {
+        let config = Config { version: 1, voters: [1, 2, 3].map(NodeId).into(), learners: vec![] };
+        self.hear(last.term, Body::Open { snapshot: 1, ring: ANY_RING });
+        self.hear(last.term, Body::Close { snapshot: 1, last, committed: last, config });
+    }
+
+    fn append(&mut self, prev: Version, version: Version, committed: Version, kind: ChangeKind) {
+        let changes = [Change { version, kind }].into_iter().collect();
+        self.hear(version.term, Body::Append { prev, committed, changes });
+    }
+}
+
+fn at(term: u32, seq: u64) -> Version {
+    Version { term: Term(term), seq }
+}
+
+fn deletion() -> ChangeKind {
+    let mut records = Vec::new();
+    Record::Delete(b"k").write(&mut records);
+    ChangeKind::Data(records.into())
+}
+
+#[test]
+fn the_last_change_of_a_lost_leader_is_told_once_the_next_has_committed_it() {
+    let mut follower = Watched::follower();
+    follower.append(at(1, 5), at(1, 6), at(1, 5), deletion());
+    assert_eq!(follower.steps(), []);
+    follower.append(at(1, 6), at(2, 7), at(2, 7), ChangeKind::Empty);
+    assert_eq!(follower.steps(), [(5, 6, 1), (6, 7, 0)]);
+}
+
+#[test]
+fn a_change_that_is_taken_back_is_never_told() {
+    let mut follower = Watched::follower();
+    follower.append(at(1, 5), at(1, 6), at(1, 5), deletion());
+    follower.install(at(2, 9));
+    assert_eq!(follower.steps(), [(9, 9, 0)]);
+    assert_eq!(follower.shard.slots.feed.history.unwrap().waiting_bytes, 0);
+}
+
+#[test]
+fn no_step_leads_over_a_change_that_could_not_be_read() {
+    let mut follower = Watched::follower();
+    follower.append(at(1, 5), at(1, 6), at(1, 6), ChangeKind::Data(b"?".as_slice().into()));
+    assert_eq!(follower.steps(), []);
+}
+
+#[test]
+fn with_sync_always_a_change_is_told_once_it_is_on_disk() {
+    let (mut shard, cluster) = (alone(NodeId(1), Now::default()), ClusterId(7));
+    let settings = DiskSettings { path: "d".into(), sync: SyncPolicy::Always };
+    let sync = |shard: &mut Shard| {
+        while shard.take_block(true).is_some() {}
+        shard.hear_disk(DiskNews { synced: u64::MAX, rewrites: 0, trouble: None });
+    };
+    shard.keep_on_disk(&settings, cluster, 1 << 20);
+    shard.control(Control::Enter { cluster, create: true });
+    sync(&mut shard);
+    let (client, mut watched) = (connect(&mut shard), Watched::new(shard));
+    say(&mut watched.shard, client, "SET k v");
+    assert_eq!(watched.steps(), []);
+    sync(&mut watched.shard);
+    assert!(matches!(watched.steps()[..], [(_, _, 1)]));
+}
+
+#[test]
+fn nothing_is_kept_for_who_polls_no_more_and_it_hears_where_all_slots_stand_when_it_is_back() {
+    let mut now = Now::default();
+    let mut watched = Watched::new(leader(now));
+    now.moment = now.moment + Duration::from_mins(1);
+    watched.shard.set_now(now);
+    watched.shard.turn();
+    assert!(!watched.shard.slots.feed.is_heard());
+    assert!(watched.steps().len() >= usize::from(Slot::COUNT));
+}
+
+#[test]
+fn who_is_too_slow_hears_of_a_slot_whose_only_change_it_has_missed() {
+    let mut watched = Watched::new(leader(Now::default()));
+    let client = connect(&mut watched.shard);
+    let cursors = watched.poll.cursors.clone();
+    say(&mut watched.shard, client, "SET quiet v");
+    let [(from, to, _)] = watched.steps()[..] else { panic!("one step") };
+    for _ in 0..KEPT_BYTES_MAX / 400_000 {
+        say(&mut watched.shard, client, &"SETRANGE loud 4000 x\n".repeat(100));
+    }
+    watched.poll.cursors = cursors;
+    let steps = watched.steps();
+    assert!(steps.contains(&(to, to, 0)) && !steps.contains(&(from, to, 1)));
+}

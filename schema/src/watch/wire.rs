@@ -1,0 +1,213 @@
+//! Polls and news as frames.
+
+use capnp::message::Builder;
+
+use super::{Edit, EditKind, News, Poll, Step, Stored};
+use crate::database::Database;
+use crate::framing;
+use crate::ids::{Era, NodeId, Slot, Version};
+use crate::kv::Malformed;
+use crate::kv_capnp as wire;
+use crate::limits::KEY_BYTES_MAX;
+
+/// Cursors of a poll that are read: more than a node has shards.
+const CURSORS_MAX: usize = 1024;
+
+impl Poll {
+    /// Appends it as a frame.
+    pub fn write(&self, stream: &mut Vec<u8>) {
+        let mut message = Builder::new_default();
+        let mut to = message.init_root::<wire::frame::Builder<'_>>().init_poll();
+        to.set_database(self.database.number());
+        to.set_prefix(&self.prefix);
+        to.set_from_now(self.from_now);
+        to.set_members_digest(self.members_digest);
+        let mut cursors = to.init_cursors(self.cursors.len() as u32);
+        (0..).zip(&self.cursors).for_each(|(at, cursor)| cursors.set(at, *cursor));
+        framing::append(&message, stream);
+    }
+
+    /// Reads one whole frame.
+    ///
+    /// # Errors
+    ///
+    /// It is no poll.
+    pub fn read(frame: &[u8]) -> Result<Self, Malformed> {
+        let message = framing::open(frame)?;
+        let poll = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {
+            wire::frame::Poll(poll) => poll?,
+            _ => return Err(senseless("a watcher sends nothing but polls")),
+        };
+        let (prefix, max) = (poll.get_prefix()?, KEY_BYTES_MAX);
+        if prefix.len() > max {
+            return Err(Malformed::TooLong { what: "a prefix", bytes: prefix.len(), max });
+        }
+        Ok(Self {
+            database: read_database(poll.get_database())?,
+            prefix: prefix.to_vec(),
+            cursors: poll.get_cursors()?.iter().take(CURSORS_MAX).collect(),
+            from_now: poll.get_from_now(),
+            members_digest: poll.get_members_digest(),
+        })
+    }
+}
+
+impl News {
+    /// Appends it as a frame.
+    pub fn write(&self, stream: &mut Vec<u8>) {
+        let mut message = Builder::new_default();
+        let mut to = message.init_root::<wire::frame::Builder<'_>>().init_news();
+        put_id(to.reborrow().init_node(), self.node);
+        to.set_shard(self.shard);
+        to.set_shards(self.shards);
+        to.set_cursor(self.cursor);
+        to.set_has_more(self.has_more);
+        to.set_members_digest(self.members_digest);
+        let mut members = to.reborrow().init_members(self.members.len() as u32);
+        for (at, (id, address)) in (0..).zip(&self.members) {
+            let mut member = members.reborrow().get(at);
+            member.set_client(address.as_str());
+            put_id(member.init_id(), *id);
+        }
+        let mut steps = to.init_steps(self.steps.len() as u32);
+        (0..).zip(&self.steps).for_each(|(at, step)| put_step(steps.reborrow().get(at), step));
+        framing::append(&message, stream);
+    }
+
+    /// Reads one whole frame; `None` if it is of another kind.
+    ///
+    /// # Errors
+    ///
+    /// It is malformed.
+    pub fn read(frame: &[u8]) -> Result<Option<Self>, Malformed> {
+        let message = framing::open(frame)?;
+        let news = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {
+            wire::frame::News(news) => news?,
+            _ => return Ok(None),
+        };
+        if news.get_shard() >= news.get_shards() {
+            return Err(senseless("no such shard"));
+        }
+        Ok(Some(Self {
+            node: read_id(news.get_node()?),
+            shard: news.get_shard(),
+            shards: news.get_shards(),
+            cursor: news.get_cursor(),
+            has_more: news.get_has_more(),
+            steps: news.get_steps()?.iter().map(read_step).collect::<Result<_, _>>()?,
+            members_digest: news.get_members_digest(),
+            members: news.get_members()?.iter().map(read_member).collect::<Result<_, _>>()?,
+        }))
+    }
+}
+
+fn put_id(mut to: wire::id::Builder<'_>, NodeId(id): NodeId) {
+    to.set_high((id >> 64) as u64);
+    to.set_low(id as u64);
+}
+
+fn put_step(mut to: wire::step::Builder<'_>, step: &Step) {
+    to.set_slot(step.slot.number());
+    to.set_era(step.era.0);
+    to.set_from(step.from.packed());
+    to.set_to(step.to.packed());
+    let mut edits = to.init_edits(step.edits.len() as u32);
+    (0..).zip(&step.edits).for_each(|(at, edit)| put_edit(edits.reborrow().get(at), edit));
+}
+
+fn put_edit(mut to: wire::edit::Builder<'_>, edit: &Edit) {
+    to.set_database(edit.database.number());
+    to.set_key(&edit.key);
+    match &edit.kind {
+        EditKind::Clear => to.set_clear(()),
+        EditKind::Delete => to.set_delete(()),
+        EditKind::Put(stored) => {
+            let mut entry = to.init_put();
+            entry.set_expires_at_ms(stored.expires_at_ms.unwrap_or(0));
+            entry.set_meta(&stored.meta);
+            entry.set_value_bytes(stored.value_bytes as u32);
+            entry.set_head_only(stored.value.is_none());
+            entry.set_value(stored.value.as_deref().unwrap_or_default());
+        }
+    }
+}
+
+fn read_id(id: wire::id::Reader<'_>) -> NodeId {
+    NodeId(u128::from(id.get_high()) << 64 | u128::from(id.get_low()))
+}
+
+fn read_member(member: wire::member::Reader<'_>) -> Result<(NodeId, String), Malformed> {
+    Ok((read_id(member.get_id()?), member.get_client()?.to_str()?.to_owned()))
+}
+
+fn read_step(step: wire::step::Reader<'_>) -> Result<Step, Malformed> {
+    Ok(Step {
+        slot: Slot::new(step.get_slot()).ok_or_else(|| senseless("no such slot"))?,
+        era: Era(step.get_era()),
+        from: Version::unpacked(step.get_from()),
+        to: Version::unpacked(step.get_to()),
+        edits: step.get_edits()?.iter().map(read_edit).collect::<Result<_, _>>()?,
+    })
+}
+
+fn read_edit(edit: wire::edit::Reader<'_>) -> Result<Edit, Malformed> {
+    let kind = match edit.which() {
+        // What a later version does to keys is not passed over: the watcher has to read anew.
+        Ok(wire::edit::Clear(())) | Err(_) => EditKind::Clear,
+        Ok(wire::edit::Delete(())) => EditKind::Delete,
+        Ok(wire::edit::Put(entry)) => {
+            let entry = entry?;
+            EditKind::Put(Stored {
+                value: (!entry.get_head_only()).then_some(entry.get_value()?.to_vec()),
+                value_bytes: entry.get_value_bytes() as usize,
+                meta: entry.get_meta()?.to_vec(),
+                expires_at_ms: Some(entry.get_expires_at_ms()).filter(|at| *at > 0),
+            })
+        }
+    };
+    Ok(Edit { database: read_database(edit.get_database())?, key: edit.get_key()?.to_vec(), kind })
+}
+
+fn read_database(number: u8) -> Result<Database, Malformed> {
+    Database::new(number).ok_or_else(|| senseless("the databases are 0 to 31"))
+}
+
+fn senseless(why: &str) -> Malformed {
+    capnp::Error::failed(why.to_owned()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn frames_read_as_they_were_written_and_damaged_ones_do_not_panic(
+            key: Vec<u8>, value: Option<Vec<u8>>, number in 1_u64.., damage: (usize, u8),
+        ) {
+            let (database, node) = (Database::new(17).unwrap(), NodeId(u128::from(number) << 9));
+            let expires_at_ms = Some(number);
+            let stored = Stored { value, value_bytes: 7, meta: key.clone(), expires_at_ms };
+            let edits = [EditKind::Put(stored), EditKind::Delete, EditKind::Clear];
+            let edits = edits.map(|kind| Edit { database, key: key.clone(), kind }).into();
+            let [from, to] = [number - 1, number].map(Version::unpacked);
+            let steps = vec![Step { slot: Slot::of_hash(9), era: Era(number), from, to, edits }];
+            let members = vec![(node, "host:1".to_owned())];
+            let news = News { node, shards: 2, cursor: number, steps, members, ..News::default() };
+            let poll = Poll { database, prefix: key, cursors: vec![number], ..Poll::default() };
+            let (mut asked, mut told) = (Vec::new(), Vec::new());
+            poll.write(&mut asked);
+            news.write(&mut told);
+            prop_assert_eq!(Poll::read(&asked).unwrap(), poll);
+            prop_assert_eq!(News::read(&told).unwrap(), Some(news));
+            for mut frame in [asked, told] {
+                let at = damage.0 % frame.len();
+                frame[at] = damage.1;
+                prop_assert!(Poll::read(&frame).is_err() || matches!(News::read(&frame), Ok(None)));
+                drop(News::read(&frame));
+            }
+        }
+    }
+}
