@@ -95,6 +95,7 @@ pub struct SetHow<'a> {
 /// What a client is told: an [`Answer`] that outlives its frame. Refusals and writes of unknown
 /// fate are an [`Error`] instead, so that none is overlooked.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[must_use = "a write whose condition is unmet has not happened"]
 pub enum Outcome {
     /// What is stored.
     Entry(Entry),

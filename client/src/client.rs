@@ -7,10 +7,12 @@ use piccolo_schema::database::Database;
 use piccolo_schema::kv::{Condition, Expiry};
 
 use crate::call::{Call, Entry, Outcome, Page, SetHow};
-use crate::conversation::{Event, Greeting, Unasked};
+use crate::conversation::{Event, Unasked};
 use crate::error::Error;
+use crate::greeting::Greeting;
 use crate::link::{Link, Trouble};
 use crate::ring::Ring;
+use crate::watch::{Watch, Watcher};
 
 /// Calls after which the ring is asked for anew: moves of slots are rare, and cost a hop each time
 /// until they are known.
@@ -230,6 +232,11 @@ impl Client {
         }
     }
 
+    /// The changes of keys that begin with `prefix`, over connections of their own.
+    pub fn watch(&self, prefix: &[u8]) -> Watch {
+        Watch::new(Watcher::new(&self.addresses(), self.greeting(), self.database, prefix))
+    }
+
     /// Who leads what, as last heard.
     pub fn ring(&self) -> &Ring {
         &self.ring
@@ -249,6 +256,7 @@ impl Client {
     /// one key are executed in order; of others the order is open. What fails, fails alone, but for
     /// this: when the fate of a write is unknown, calls on its key that have no answer either are
     /// not tried again, since they might overtake it.
+    #[must_use = "each call may have failed"]
     pub fn batch(&mut self, calls: &[Call<'_>]) -> Vec<Result<Outcome, Error>> {
         let mut results: Vec<Option<Result<Outcome, Error>>> = vec![None; calls.len()];
         let mut todo: Vec<usize> = (0..calls.len()).collect();
@@ -344,16 +352,24 @@ impl Client {
                 return Ok(address);
             }
         }
-        let nodes = self.ring.nodes().iter().map(|node| node.client.clone());
-        let known: Vec<String> = self.seeds.iter().cloned().chain(nodes).collect();
         let mut last = Error::Unreachable { detail: "no address was given".to_owned() };
-        for address in known {
+        for address in self.addresses() {
             match self.open(&address) {
                 Ok(()) => return Ok(address),
                 Err(error) => last = error,
             }
         }
         Err(last)
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        let nodes = self.ring.nodes().iter().map(|node| &node.client);
+        self.seeds.iter().chain(nodes).cloned().collect()
+    }
+
+    fn greeting(&self) -> Greeting {
+        let Options { password, name, .. } = self.options.clone();
+        Greeting { password, name, pieces: false }
     }
 
     /// Sees to it that there is a link to the node at `address`, and that the node has not hung up.
@@ -365,8 +381,7 @@ impl Client {
             return Ok(());
         }
         self.links.remove(address);
-        let Options { password, name, timeout, .. } = self.options.clone();
-        let mut link = Link::open(address, Greeting { password, name, pieces: false }, timeout)?;
+        let mut link = Link::open(address, self.greeting(), self.options.timeout)?;
         link.select(self.database)?;
         self.links.insert(address.to_owned(), link);
         Ok(())

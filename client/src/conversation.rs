@@ -6,12 +6,14 @@ use piccolo_schema::database::Database;
 use piccolo_schema::features::DATABASES;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::kv::{
-    self, Answer, Entry, Hello, Item, Malformed, Op, PREFACE, PROTOCOL, Reason, Reply, Request,
-    RequestBatch, Set, Value,
+    self, Answer, Entry, Item, Malformed, Op, PROTOCOL, Reason, Reply, Request, RequestBatch, Set,
+    Value,
 };
 use piccolo_schema::limits::{
     FRAME_BYTES_MAX, HELLO_BYTES_MAX, KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX,
 };
+
+use crate::greeting::Greeting;
 
 /// Requests that may wait for their answers at once. A node keeps as many of one connection.
 pub const UNANSWERED_MAX: usize = 4096;
@@ -22,29 +24,6 @@ pub const UNANSWERED_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes of an emptied buffer that stay allocated.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
-
-/// How a conversation begins and how it hands over values.
-#[derive(Clone, Default)]
-pub struct Greeting {
-    /// Of the cluster; empty for none. At most 1 KiB.
-    pub password: Vec<u8>,
-    /// For people who look at a node's list of clients: visible ASCII, at most 64 bytes.
-    pub name: String,
-    /// Values above 64 KiB come as [`Event::Piece`]s instead of whole: who passes them on need not
-    /// hold them.
-    pub pieces: bool,
-}
-
-/// A password is not for logs.
-impl std::fmt::Debug for Greeting {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { password: _, name, pieces } = self;
-        f.debug_struct("Greeting")
-            .field("name", name)
-            .field("pieces", pieces)
-            .finish_non_exhaustive()
-    }
-}
 
 /// What a node has said about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -179,13 +158,7 @@ struct Waiting {
 impl Conversation {
     /// Begins with the greeting in the output. Requests may be asked at once.
     pub fn new(greeting: Greeting) -> Self {
-        let Greeting { mut password, mut name, pieces } = greeting;
-        password.truncate(HELLO_BYTES_MAX / 4);
-        name.retain(|c| c.is_ascii_graphic());
-        name.truncate(64);
-        let mut outbox = PREFACE.to_vec();
-        let hello = Hello { protocol: PROTOCOL, features: 0, password: &password, name: &name };
-        kv::write_hello(&hello, &mut outbox);
+        let (pieces, outbox) = (greeting.pieces, greeting.hello(0));
         Self {
             pieces,
             host: None,
@@ -375,7 +348,9 @@ impl Conversation {
                 continue;
             }
             if self.host.is_none() && rest.first() == Some(&b'-') {
-                return self.refused_in_resp(rest).map(|()| at);
+                let refusal = refusal_in_resp(rest);
+                self.refused |= refusal.is_some();
+                return refusal.map_or(Ok(at), Err);
             }
             let max = if self.host.is_some() { FRAME_BYTES_MAX } else { HELLO_BYTES_MAX };
             let Some(extent) = kv::extent(rest, max)? else { return Ok(at) };
@@ -390,23 +365,6 @@ impl Conversation {
                 return Ok(at);
             }
         }
-    }
-
-    /// A node that does not take a connection in says so before it knows who comes, in RESP.
-    fn refused_in_resp(&mut self, text: &[u8]) -> Result<(), Broken> {
-        let end = text.iter().position(|byte| *byte == b'\r' || *byte == b'\n');
-        if end.is_none() && text.len() < HELLO_BYTES_MAX {
-            return Ok(());
-        }
-        let line = &text[1..end.unwrap_or(text.len()).max(1)];
-        let detail = String::from_utf8_lossy(line.strip_prefix(b"ERR ").unwrap_or(line));
-        let reason = match &*detail {
-            "this node is leaving" => Reason::Leaving,
-            "max number of clients reached" => Reason::Busy,
-            _ => Reason::Malformed,
-        };
-        self.refused = true;
-        Err(Broken::Refused { reason, detail: detail.into_owned() })
     }
 
     fn read_frame(
@@ -486,6 +444,23 @@ impl Conversation {
         take(Event::Answer { id, answer });
         Ok(())
     }
+}
+
+/// A node that does not take a connection in says so before it knows who comes, in RESP.
+/// `None` while the line is not whole.
+pub(crate) fn refusal_in_resp(text: &[u8]) -> Option<Broken> {
+    let end = text.iter().position(|byte| *byte == b'\r' || *byte == b'\n');
+    if end.is_none() && text.len() < HELLO_BYTES_MAX {
+        return None;
+    }
+    let line = &text[1..end.unwrap_or(text.len()).max(1)];
+    let detail = String::from_utf8_lossy(line.strip_prefix(b"ERR ").unwrap_or(line));
+    let reason = match &*detail {
+        "this node is leaving" => Reason::Leaving,
+        "max number of clients reached" => Reason::Busy,
+        _ => Reason::Malformed,
+    };
+    Some(Broken::Refused { reason, detail: detail.into_owned() })
 }
 
 fn within(what: &'static str, bytes: usize, max: usize) -> Result<(), Unasked> {

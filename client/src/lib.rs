@@ -4,6 +4,7 @@
 //! * [`Conversation`]: one connection to a node, without the connection. For programs that have a
 //!   loop of their own.
 //! * [`Ring`]: which node leads which slot.
+//! * [`watch`]: changes of keys as they are committed.
 //! * [`kv`]: what is said, as Rust values.
 #![forbid(unsafe_code)]
 
@@ -16,15 +17,18 @@ mod call;
 mod client;
 mod conversation;
 mod error;
+mod greeting;
 mod link;
 mod ring;
+pub mod watch;
 
 pub use call::{Call, Entry, Outcome, Page, SetHow};
 pub use client::{Client, Options};
 pub use conversation::{
-    Broken, Conversation, Event, Greeting, Host, UNANSWERED_BYTES_MAX, UNANSWERED_MAX, Unasked,
+    Broken, Conversation, Event, Host, UNANSWERED_BYTES_MAX, UNANSWERED_MAX, Unasked,
 };
 pub use error::Error;
+pub use greeting::Greeting;
 pub use piccolo_schema::database::Database;
 pub use piccolo_schema::kv;
 pub use ring::Ring;

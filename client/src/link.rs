@@ -8,8 +8,9 @@ use piccolo_schema::database::Database;
 use piccolo_schema::kv::Reason;
 
 use crate::call::Call;
-use crate::conversation::{Broken, Conversation, Event, Greeting, Unasked};
+use crate::conversation::{Broken, Conversation, Event, Unasked};
 use crate::error::Error;
+use crate::greeting::Greeting;
 
 /// Bytes read at once.
 const READ_BYTES: usize = 64 << 10;
@@ -169,7 +170,7 @@ impl Link {
     }
 }
 
-fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for socket in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&socket, timeout) {

@@ -1,8 +1,10 @@
 //! Real data through the native client: what goes in by way of one node comes out of another.
 
 use std::process::Command;
+use std::time::Duration;
 
 use piccolo_client::kv::Condition;
+use piccolo_client::watch::Notice;
 use piccolo_client::{Call, Client, Options, Outcome, SetHow};
 
 use crate::harness::process::run_well;
@@ -10,6 +12,23 @@ use crate::harness::{Cluster, Reply};
 
 /// Records of the package lists that are loaded.
 const RECORDS: usize = 10_000;
+
+#[test]
+fn a_watch_tells_the_keys_of_its_prefix_once_though_each_has_copies() {
+    let cluster = Cluster::start("native-watch", 2, &[]);
+    cluster.settle();
+    let mut client = connect(&cluster.nodes[0].client.to_string());
+    let mut watch = client.watch(b"{a}in");
+    let mut next = || watch.wait_for(Duration::from_mins(1)).expect("a watch").expect("a notice");
+    assert_eq!(next(), Notice::Ready);
+    for value in [b"1", b"2", b"3"] {
+        client.set(b"{a}out", value).expect("written");
+        let version = client.set(b"{a}inside", value).expect("written");
+        let Notice::Change(change) = next() else { panic!("no change") };
+        assert_eq!((&change.key[..], change.version), (&b"{a}inside"[..], version));
+        assert_eq!(change.stored.and_then(|stored| stored.value), Some(value.to_vec()));
+    }
+}
 
 #[test]
 fn records_go_in_by_one_node_and_come_out_of_another_whole() {

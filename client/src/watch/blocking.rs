@@ -1,0 +1,152 @@
+//! A watcher over sockets of the standard library.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind::{Interrupted, UnexpectedEof, WouldBlock};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use super::notice::Notice;
+use super::watcher::{ROUND, Watcher};
+use crate::error::Error;
+use crate::link::connect;
+
+/// How long connecting may take.
+const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+
+/// Bytes that are read of one node in a round at most.
+const ROUND_BYTES_MAX: u64 = 4 << 20;
+
+/// Changes of keys: each committed one once and in the order of its key, or else a reset. It polls
+/// the nodes only while it is waited on; they keep changes for 30 s, and 32 MiB each.
+///
+/// ```no_run
+/// use piccolo_client::watch::Notice;
+/// use piccolo_client::{Client, Options};
+///
+/// # fn main() -> Result<(), piccolo_client::Error> {
+/// let mut client = Client::connect(&["127.0.0.1:7379"], Options::default())?;
+/// let mut watch = client.watch(b"motto");
+/// loop {
+///     match watch.wait()? {
+///         Notice::Ready | Notice::Reset(_) => println!("{:?}", client.get(b"motto")?),
+///         Notice::Change(change) => println!("{change:?}"),
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "nothing is watched until it is waited on"]
+pub struct Watch {
+    watcher: Watcher,
+    sockets: BTreeMap<String, Socket>,
+}
+
+#[derive(Debug)]
+enum Socket {
+    /// In a thread, so that a node which is gone holds no other up.
+    Connecting(JoinHandle<io::Result<TcpStream>>),
+    Open(TcpStream),
+}
+
+impl Watch {
+    /// Gives `watcher` its sockets and its time.
+    pub fn new(watcher: Watcher) -> Self {
+        Self { watcher, sockets: BTreeMap::new() }
+    }
+
+    /// Waits for the next notice.
+    ///
+    /// # Errors
+    ///
+    /// As [`Watcher::next_notice`].
+    pub fn wait(&mut self) -> Result<Notice, Error> {
+        loop {
+            if let Some(notice) = self.wait_for(ROUND)? {
+                return Ok(notice);
+            }
+        }
+    }
+
+    /// Waits for the next notice for about `limit`. With zero it tells only what has come already,
+    /// and asks for no more.
+    ///
+    /// # Errors
+    ///
+    /// As [`Watcher::next_notice`].
+    pub fn wait_for(&mut self, mut limit: Duration) -> Result<Option<Notice>, Error> {
+        loop {
+            let notice = self.watcher.next_notice()?;
+            if notice.is_some() || limit.is_zero() {
+                return Ok(notice);
+            }
+            #[expect(clippy::disallowed_methods, reason = "this is the pace of polls")]
+            thread::sleep(ROUND);
+            limit = limit.saturating_sub(ROUND);
+            self.receive();
+            self.watcher.end_round();
+            self.send();
+        }
+    }
+
+    fn receive(&mut self) {
+        for (address, socket) in &self.sockets {
+            let Socket::Open(stream) = socket else { continue };
+            let mut bytes = Vec::new();
+            let read = stream.take(ROUND_BYTES_MAX).read_to_end(&mut bytes);
+            if !bytes.is_empty() {
+                self.watcher.received(address, &bytes);
+            }
+            match read {
+                Ok(0) => self.watcher.lost(address, "it has closed the connection"),
+                Err(error) if error.kind() != WouldBlock => {
+                    self.watcher.lost(address, &error.to_string());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn send(&mut self) {
+        let (mut before, mut lost) = (std::mem::take(&mut self.sockets), Vec::new());
+        for (address, output) in self.watcher.outputs() {
+            let socket = before.remove(address).map_or_else(|| Socket::connect(address), Ok);
+            match socket.and_then(|socket| socket.send(output)) {
+                Ok(socket) => drop(self.sockets.insert(address.to_owned(), socket)),
+                Err(error) => lost.push((address.to_owned(), error)),
+            }
+        }
+        for (address, error) in lost {
+            self.watcher.lost(&address, &error.to_string());
+        }
+    }
+}
+
+impl Socket {
+    fn connect(address: &str) -> io::Result<Self> {
+        let address = address.to_owned();
+        let connecting = thread::Builder::new().spawn(move || {
+            let stream = connect(&address, CONNECT_LIMIT)?;
+            stream.set_nonblocking(true).map(|()| stream)
+        });
+        connecting.map(Self::Connecting)
+    }
+
+    /// Takes off `output` what can be sent now.
+    fn send(self, output: &mut Vec<u8>) -> io::Result<Self> {
+        let mut stream = match self {
+            Self::Connecting(thread) if thread.is_finished() => {
+                thread.join().map_err(|_| UnexpectedEof)??
+            }
+            Self::Open(stream) if !output.is_empty() => stream,
+            waiting => return Ok(waiting),
+        };
+        match stream.write(output) {
+            Ok(sent) => drop(output.drain(..sent)),
+            Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(Self::Open(stream))
+    }
+}

@@ -1,0 +1,101 @@
+//! One connection of a watcher, without the connection: a hello, then one poll at a time.
+
+use piccolo_schema::features::WATCHING;
+use piccolo_schema::framing::frame_bytes;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::kv::{self, Item, Malformed, Reason};
+use piccolo_schema::watch::{News, Poll};
+
+use crate::conversation::{Broken, refusal_in_resp};
+use crate::greeting::Greeting;
+
+/// Rounds that an answer takes if all is well.
+const PROMPT_ROUNDS: u32 = 5;
+
+/// A node that is polled.
+#[derive(Debug, Default)]
+pub(super) struct Source {
+    pub(super) outbox: Vec<u8>,
+    pub(super) inbox: Vec<u8>,
+    /// Who it is, once it has given news.
+    pub(super) node: Option<NodeId>,
+    pub(super) members: Vec<(NodeId, String)>,
+    /// Rounds since it said anything.
+    pub(super) silent_rounds: u32,
+    poll: Poll,
+    is_due: bool,
+    /// Shards that have answered the last poll.
+    answered: u16,
+    has_more: bool,
+}
+
+impl Source {
+    pub(super) fn new(greeting: Greeting, poll: Poll) -> Self {
+        Self { outbox: greeting.hello(WATCHING), poll, ..Self::default() }
+    }
+
+    /// Whether it may have much that it has not said.
+    pub(super) fn is_behind(&self) -> bool {
+        self.has_more || self.silent_rounds > PROMPT_ROUNDS
+    }
+
+    /// Polls, if the last poll is answered.
+    pub(super) fn end_round(&mut self) {
+        self.silent_rounds += 1;
+        if std::mem::take(&mut self.is_due) {
+            self.answered = 0;
+            self.poll.write(&mut self.outbox);
+        }
+    }
+
+    /// Takes the next news out of the inbox.
+    pub(super) fn next_news(&mut self) -> Result<Option<News>, Broken> {
+        if self.inbox.starts_with(b"-") {
+            return refusal_in_resp(&self.inbox).map_or(Ok(None), Err);
+        }
+        while let Some(bytes) = frame_bytes(&self.inbox).map_err(Malformed::from)?
+            && bytes <= self.inbox.len()
+        {
+            let rest = self.inbox.split_off(bytes);
+            let frame = std::mem::replace(&mut self.inbox, rest);
+            if let Some(news) = News::read(&frame)? {
+                self.note(&news);
+                return Ok(Some(news));
+            }
+            read_welcome(&frame)?;
+            self.is_due = true;
+        }
+        Ok(None)
+    }
+
+    fn note(&mut self, news: &News) {
+        self.poll.cursors.resize(news.shards.into(), 0);
+        self.poll.cursors[usize::from(news.shard)] = news.cursor;
+        if !news.members.is_empty() {
+            self.poll.members_digest = news.members_digest;
+            self.members.clone_from(&news.members);
+        }
+        self.has_more = news.has_more || self.has_more && self.answered > 0;
+        self.answered = self.answered.saturating_add(1);
+        self.is_due = self.answered == news.shards;
+    }
+}
+
+fn read_welcome(frame: &[u8]) -> Result<(), Broken> {
+    let refused = |reason, detail: &str| Err(Broken::Refused { reason, detail: detail.to_owned() });
+    let mut outcome = Err(Broken::OutOfPlace("neither a welcome nor news"));
+    kv::read(frame, |item| match item {
+        Item::Welcome(welcome) if welcome.features & WATCHING == 0 => {
+            let node = welcome.node;
+            let detail = format!("node {node} runs a version that cannot be watched: upgrade it");
+            outcome = refused(Reason::Malformed, &detail);
+        }
+        Item::Welcome(welcome) if !welcome.cluster.is_some() => {
+            outcome = refused(Reason::NotServed, "it is in no cluster yet");
+        }
+        Item::Welcome(_) => outcome = Ok(()),
+        Item::Refuse(refusal) => outcome = refused(refusal.reason, refusal.detail),
+        _ => {}
+    })?;
+    outcome
+}

@@ -1,0 +1,262 @@
+//! Whom a watcher polls, and when it gives up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::kv::Reason;
+use piccolo_schema::watch::{News, Poll};
+
+use super::notice::Notice;
+use super::order::Order;
+use super::source::Source;
+use crate::conversation::Broken;
+use crate::error::Error;
+use crate::greeting::Greeting;
+
+/// Time between two polls of a node.
+pub const ROUND: Duration = Duration::from_millis(10);
+
+/// Rounds before an address is tried again.
+const REST_ROUNDS: u32 = 10;
+/// Rounds of silence after which a connection is given up.
+const SILENT_ROUNDS_MAX: u32 = 1000;
+/// Rounds without a connection to a member after which the watch fails: its changes would go
+/// unheard. The others give a dead one up far sooner.
+const MISSED_ROUNDS_MAX: u32 = 1000;
+
+/// A watch without sockets or a clock. Once in each [`ROUND`] its caller hands over what was
+/// [received](Self::received), [ends the round](Self::end_round), has a connection to each of the
+/// [addresses](Self::outputs) and no others, sends their output, and takes the
+/// [notices](Self::next_notice).
+#[derive(Debug)]
+pub struct Watcher {
+    greeting: Greeting,
+    poll: Poll,
+    seeds: Vec<String>,
+    sources: BTreeMap<String, Source>,
+    /// Addresses that have failed, with the rounds for which they are left alone.
+    resting: BTreeMap<String, u32>,
+    /// Whoever a source names.
+    members: BTreeMap<NodeId, Member>,
+    are_members_stale: bool,
+    order: Order,
+    /// What went wrong with a connection last.
+    trouble: String,
+    failure: Option<Error>,
+}
+
+#[derive(Debug)]
+struct Member {
+    address: String,
+    missed_rounds: u32,
+}
+
+impl Watcher {
+    /// Watches the keys of `database` that begin with `prefix`, in the cluster of `seeds`.
+    pub fn new(seeds: &[String], greeting: Greeting, database: Database, prefix: &[u8]) -> Self {
+        let mut watcher = Self {
+            greeting,
+            poll: Poll { database, prefix: prefix.to_vec(), ..Poll::default() },
+            seeds: seeds.to_vec(),
+            sources: BTreeMap::new(),
+            resting: BTreeMap::new(),
+            members: BTreeMap::new(),
+            are_members_stale: false,
+            order: Order::new(),
+            trouble: "no address was given".to_owned(),
+            failure: None,
+        };
+        watcher.open(seeds.to_vec());
+        watcher
+    }
+
+    /// Each address that there has to be a connection to, with the bytes to send on it. The caller
+    /// removes those that it has sent.
+    pub fn outputs(&mut self) -> impl Iterator<Item = (&str, &mut Vec<u8>)> {
+        self.sources.iter_mut().map(|(address, source)| (address.as_str(), &mut source.outbox))
+    }
+
+    /// Takes in bytes that came from `address`.
+    pub fn received(&mut self, address: &str, bytes: &[u8]) {
+        let Some(source) = self.sources.get_mut(address) else { return };
+        source.inbox.extend_from_slice(bytes);
+        source.silent_rounds = 0;
+        while let Some(source) = self.sources.get_mut(address) {
+            let is_new = source.node.is_none();
+            match source.next_news() {
+                Ok(None) => return,
+                Ok(Some(news)) if is_new && !self.admit(address, news.node) => {}
+                Ok(Some(news)) => self.take(news),
+                Err(broken) => self.broke(address, broken),
+            }
+        }
+    }
+
+    /// The connection to `address` could not be made, or has ended.
+    pub fn lost(&mut self, address: &str, why: &str) {
+        if self.sources.remove(address).is_some() {
+            self.resting.insert(address.to_owned(), REST_ROUNDS);
+            self.are_members_stale = true;
+            self.trouble = format!("{address}: {why}");
+        }
+    }
+
+    /// Lets one [`ROUND`] pass.
+    pub fn end_round(&mut self) {
+        self.sources.values_mut().for_each(Source::end_round);
+        let hung = self.sources.iter().find(|(_, one)| one.silent_rounds > SILENT_ROUNDS_MAX);
+        if let Some(address) = hung.map(|(address, _)| address.clone()) {
+            self.lost(&address, "it says nothing");
+        }
+        self.resting.values_mut().for_each(|rounds| *rounds -= 1);
+        self.resting.retain(|_, rounds| *rounds > 0);
+        if std::mem::take(&mut self.are_members_stale) {
+            self.gather_members();
+        }
+        let has_all = self.reach_members();
+        if has_all || !self.order.is_starting() {
+            let mut heard = self.sources.values().filter(|source| source.node.is_some());
+            self.order.end_round(heard.any(Source::is_behind));
+        }
+    }
+
+    /// The next thing to tell, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// The watch is over: a member refuses, cannot be watched, or was out of reach for 10 s.
+    pub fn next_notice(&mut self) -> Result<Option<Notice>, Error> {
+        match (self.order.notices.pop_front(), &self.failure) {
+            (None, Some(failure)) => Err(failure.clone()),
+            (notice, _) => Ok(notice),
+        }
+    }
+
+    fn open(&mut self, addresses: Vec<String>) {
+        for address in addresses.into_iter().filter(|one| !self.resting.contains_key(one)) {
+            self.sources.entry(address).or_insert_with(|| {
+                let poll = Poll { from_now: self.order.is_starting(), ..self.poll.clone() };
+                Source::new(self.greeting.clone(), poll)
+            });
+        }
+    }
+
+    fn heard(&self) -> BTreeSet<NodeId> {
+        self.sources.values().filter_map(|source| source.node).collect()
+    }
+
+    /// Whether `node` is listened to. One that nobody has named may be of another cluster: it is
+    /// only if nobody else answers, and then all begins anew.
+    fn admit(&mut self, address: &str, node: NodeId) -> bool {
+        self.gather_members();
+        let (heard, is_member) = (self.heard(), self.members.contains_key(&node));
+        if heard.contains(&node) || !is_member && !heard.is_empty() {
+            self.lost(address, "another node answers there");
+            return false;
+        }
+        if !is_member {
+            self.members.clear();
+            self.order.forget();
+        }
+        self.sources.get_mut(address).map(|source| source.node = Some(node)).is_some()
+    }
+
+    fn take(&mut self, news: News) {
+        self.are_members_stale |= !news.members.is_empty();
+        news.steps.into_iter().for_each(|step| self.order.take(step));
+    }
+
+    fn broke(&mut self, address: &str, broken: Broken) {
+        self.lost(address, &broken.to_string());
+        if let Broken::Refused { reason: Reason::Unauthorised | Reason::Malformed, .. } = broken {
+            self.failure.get_or_insert(Error::of_broken(address, broken));
+        }
+    }
+
+    /// While nobody names any, those stay that were named last.
+    fn gather_members(&mut self) {
+        let named = self.sources.values().filter(|source| source.node.is_some());
+        let named = named.flat_map(|source| &source.members).map(|(node, address)| {
+            let missed_rounds = self.members.get(node).map_or(0, |known| known.missed_rounds);
+            (*node, Member { address: address.clone(), missed_rounds })
+        });
+        let named: BTreeMap<_, _> = named.collect();
+        if !named.is_empty() {
+            self.members = named;
+        }
+    }
+
+    /// Opens what is missing. Returns whether every member is heard.
+    fn reach_members(&mut self) -> bool {
+        if self.members.is_empty() {
+            if self.sources.is_empty() {
+                self.failure.get_or_insert(Error::Unreachable { detail: self.trouble.clone() });
+            }
+            return false;
+        }
+        let heard = self.heard();
+        let mut missing = if heard.is_empty() { self.seeds.clone() } else { Vec::new() };
+        for (node, Member { address, missed_rounds }) in &mut self.members {
+            *missed_rounds = if heard.contains(node) { 0 } else { *missed_rounds + 1 };
+            missing.extend((*missed_rounds > 0).then(|| address.clone()));
+            if *missed_rounds > MISSED_ROUNDS_MAX {
+                let detail = format!("a watch needs every member, and {address} is out of reach");
+                self.failure.get_or_insert(Error::Unreachable { detail });
+            }
+        }
+        let has_all = missing.is_empty();
+        self.open(missing);
+        has_all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::features::DATABASES;
+    use piccolo_schema::ids::ClusterId;
+    use piccolo_schema::kv::{Welcome, write_welcome};
+
+    use super::*;
+
+    /// The node at "a" names so many members, in so many rounds.
+    fn hear(watcher: &mut Watcher, members: usize, rounds: u32) {
+        let members = [1, 2].map(NodeId).into_iter().zip(["a".into(), "b".into()]).take(members);
+        let (node, members, mut frame) = (NodeId(1), members.collect(), Vec::new());
+        News { node, shards: 1, members, ..News::default() }.write(&mut frame);
+        for _ in 0..rounds {
+            watcher.received("a", &frame);
+            watcher.end_round();
+        }
+    }
+
+    /// One that is ready, and has just heard of a newcomer at "b".
+    fn joined() -> Watcher {
+        let mut watcher = Watcher::new(&["a".into()], Greeting::default(), Database::FIRST, b"");
+        hear(&mut watcher, 1, MISSED_ROUNDS_MAX);
+        assert_eq!(watcher.next_notice(), Ok(Some(Notice::Ready)));
+        hear(&mut watcher, 2, 1);
+        assert!(watcher.outputs().map(|(address, _)| address).eq(["a", "b"]));
+        watcher
+    }
+
+    #[test]
+    fn a_member_out_of_reach_ends_the_watch_unless_the_others_give_it_up() {
+        for (members, fails) in [(2, true), (1, false)] {
+            let mut watcher = joined();
+            hear(&mut watcher, members, MISSED_ROUNDS_MAX);
+            assert_eq!(watcher.next_notice().is_err(), fails);
+        }
+    }
+
+    #[test]
+    fn a_member_of_an_older_version_ends_the_watch_and_is_named() {
+        let (mut watcher, mut frame) = (joined(), Vec::new());
+        let (features, cluster) = (DATABASES, ClusterId(7));
+        let welcome = Welcome { protocol: 1, features, cluster, node: "old", value_bytes_max: 1 };
+        write_welcome(&welcome, &mut frame);
+        watcher.received("b", &frame);
+        assert!(watcher.next_notice().unwrap_err().to_string().contains("node old runs a version"));
+    }
+}
