@@ -15,8 +15,8 @@ use super::redis;
 use super::stream::Stream;
 use crate::key::Key;
 
-/// Time between two lines of the log that say the same of a node.
-const TOLD_PAUSE: Duration = Duration::from_mins(1);
+/// Different troubles of a node that the log is told until it answers again.
+const TOLD_MAX: usize = 4;
 
 /// How long a node that could not be connected to is left alone.
 const REST: Duration = Duration::from_millis(500);
@@ -38,8 +38,8 @@ pub struct Node {
     failed: RefCell<Option<(u64, Failure)>>,
     idle: RefCell<Vec<Stream>>,
     retired: Cell<bool>,
-    /// What the log was told last, and when.
-    told: RefCell<Option<(u64, String)>>,
+    /// What the log was told since it last answered.
+    told: RefCell<Vec<String>>,
 }
 
 /// The shared connection of a lane.
@@ -66,7 +66,7 @@ impl Node {
             failed: RefCell::new(None),
             idle: RefCell::new(Vec::new()),
             retired: Cell::new(false),
-            told: RefCell::new(None),
+            told: RefCell::default(),
         })
     }
 
@@ -120,11 +120,15 @@ impl Node {
         self.rested()?;
         match Channel::connect(self.endpoint.clone()).await {
             Ok(channel) => {
-                log::info!("connected to {}", self.address());
+                if self.told.take().is_empty() {
+                    log::info!("connected to {}", self.address());
+                } else {
+                    log::warn!("{} answers again", self.address());
+                }
                 if self.retired.get() {
                     channel.retire();
                 }
-                (*self.failed.borrow_mut(), *self.told.borrow_mut()) = (None, None);
+                *self.failed.borrow_mut() = None;
                 *lane.channel.borrow_mut() = Some(channel.clone());
                 Ok(channel)
             }
@@ -217,13 +221,12 @@ impl Node {
         }
     }
 
-    /// Says in the log what is wrong, unless that was said lately.
+    /// Says in the log what is wrong, unless that was said already.
     pub fn complain(&self, why: &str) {
-        let clock = &self.endpoint.clock;
         let mut told = self.told.borrow_mut();
-        if told.as_ref().is_none_or(|(at, text)| text != why || clock.passed(*at, TOLD_PAUSE)) {
+        if told.len() < TOLD_MAX && !told.iter().any(|text| text == why) {
             log::warn!("{}: {why}", self.address());
-            *told = Some((clock.millis(), why.to_owned()));
+            told.push(why.to_owned());
         }
     }
 
