@@ -1,4 +1,4 @@
-// /docs and CORS in Chromium. Run by test_access.py; `open` allows the pages of `closed`.
+// /docs, CORS and EventSource in Chromium. Run by test_access.py; `open` allows the pages of `closed`.
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
 
@@ -34,5 +34,15 @@ async function tagOfPut(from, to) {
 }
 
 assert.match(await tagOfPut(closed, open), /^"\w{16}"$/);
+
+// The key is written while the stream is closed: the browser has to come back for it.
+const heard = ([open, token]) =>
+  new Promise((resolve) => {
+    const events = new EventSource(`${open}/v1/watch?prefix=late&for=1ms&token=reader`);
+    const how = { method: "PUT", body: "news", headers: { Authorization: `Bearer ${token}` } };
+    events.addEventListener("error", () => fetch(`${open}/v1/kv/late`, how), { once: true });
+    events.addEventListener("put", ({ data }) => resolve(JSON.parse(data).value));
+  });
+assert.equal(await page.evaluate(heard, [open, token]), "news");
 await assert.rejects(tagOfPut(open, closed), /Failed to fetch/);
 await browser.close();

@@ -44,7 +44,8 @@ def test_only_the_pages_named_get_permission_and_answers(node):
 
 
 def test_a_browser_uses_the_docs_and_crosses_origins(rest, node, tmp_path, monkeypatch):
-    with Gateway(node, f"--cors-origins={rest.url}", token=rest.token) as open_to_it:
+    flags = [f"--cors-origins={rest.url}", "--read-token=reader"]
+    with Gateway(node, *flags, token=rest.token) as open_to_it:
         monkeypatch.setenv("ARGUMENTS", f"{rest.url} {open_to_it.url} {rest.token} {tmp_path}")
         done = run("js", (ROOT / "tests/rest/browser.mjs").read_text(), tmp_path)
     assert done.returncode == 0, done.stderr

@@ -50,6 +50,7 @@ class Contract:
 
     def ask(self, rest, method, path, key="k", query=None, **more):
         query = query or ("op=append" if method == "POST" and "{key}" in path else "")
+        query = query or ("for=1ms" if path.endswith("/watch") else "")
         more.setdefault("body", BODIES.get((method, path)))
         answer = rest.ask(method, f"{path.format(key=key, database=0)}?{query}", **more)
         response = self.responses[method, path].get(str(answer.status))

@@ -5,6 +5,7 @@ use hyper::{Method, Request};
 use crate::config::Config;
 use crate::http::cors::Origins;
 use crate::http::problem::{Kind, Problem};
+use crate::http::route::Route;
 use crate::http::{bearer, host};
 
 /// Tokens, and the pages that may ask.
@@ -28,10 +29,14 @@ impl Access {
     pub(super) fn admit<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         let Some(token) = &self.token else { return self.admit_without_token(request) };
         let carries = |token| bearer::carries(request.headers(), token);
+        // A browser's EventSource sends no headers. URLs get into logs: only the read token may.
+        let is_watch = || Route::of(request.uri().path()) == Route::Watch;
+        let names = |token| is_watch() && bearer::stands_in(request.uri().query(), token);
         if carries(token) {
             Ok(())
-        } else if !self.read_token.as_deref().is_some_and(carries) {
-            Err(Problem::new(Kind::Unauthorised, "send Authorization: Bearer TOKEN"))
+        } else if !self.read_token.as_deref().is_some_and(|token| carries(token) || names(token)) {
+            let or = if is_watch() { ", or ?token= with that of --read-token" } else { "" };
+            Err(Problem::new(Kind::Unauthorised, format!("send Authorization: Bearer TOKEN{or}")))
         } else if request.method().is_safe() {
             Ok(())
         } else {

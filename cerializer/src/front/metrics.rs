@@ -10,6 +10,7 @@ use prometheus::{
     Opts, Registry, TextEncoder,
 };
 
+use crate::http::event::Reset;
 use crate::http::route::Route;
 use crate::upstream::answer::Failure;
 use crate::upstream::cluster::Cluster;
@@ -26,6 +27,7 @@ const METHODS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "OPTIONS", "
 /// The counters.
 #[derive(Debug)]
 pub struct Metrics {
+    pub(super) watch: WatchMetrics,
     registry: Registry,
     requests: IntCounterVec,
     durations: HistogramVec,
@@ -46,7 +48,6 @@ impl Metrics {
     ///
     /// Two families have one name: a fault of this file.
     pub fn new() -> prometheus::Result<Self> {
-        let opts = |name: &str, help: &str| Opts::new(format!("cerializer_{name}"), help);
         let requests = IntCounterVec::new(
             opts("http_requests_total", "Requests answered."),
             &["method", "route", "code"],
@@ -81,6 +82,7 @@ impl Metrics {
         registry.register(Box::new(upstream_connections.clone()))?;
         registry.register(Box::new(upstream_errors.clone()))?;
         Ok(Self {
+            watch: WatchMetrics::new(&registry)?,
             registry,
             requests,
             durations,
@@ -133,6 +135,34 @@ impl Metrics {
         }
         text
     }
+}
+
+/// What is counted of those who watch.
+#[derive(Clone, Debug)]
+pub(super) struct WatchMetrics {
+    pub(super) clients: IntGauge,
+    pub(super) events: IntCounter,
+    pub(super) resets: IntCounterVec,
+}
+
+impl WatchMetrics {
+    fn new(registry: &Registry) -> prometheus::Result<Self> {
+        let clients = IntGauge::with_opts(opts("watch_clients", "Open streams of changes."))?;
+        let events = IntCounter::with_opts(opts("watch_events_total", "Changes sent to clients."))?;
+        let resets = opts("watch_resets_total", "Times that a client had to read anew, by why.");
+        let resets = IntCounterVec::new(resets, &["reason"])?;
+        for reset in Reset::ALL {
+            resets.with_label_values(&[reset.word()]);
+        }
+        registry.register(Box::new(clients.clone()))?;
+        registry.register(Box::new(events.clone()))?;
+        registry.register(Box::new(resets.clone()))?;
+        Ok(Self { clients, events, resets })
+    }
+}
+
+fn opts(name: &str, help: &str) -> Opts {
+    Opts::new(format!("cerializer_{name}"), help)
 }
 
 /// A request that is under way.

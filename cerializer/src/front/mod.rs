@@ -23,5 +23,6 @@ mod read;
 mod representation;
 pub mod service;
 mod show;
+mod watch;
 mod wave;
 mod write;

@@ -16,6 +16,7 @@ use super::body::piece;
 use super::budget::Budget;
 use super::inbound::Inbound;
 use super::metrics::Metrics;
+use super::watch::feeds::Feeds;
 use crate::clock::stopwatch;
 use crate::config::Config;
 use crate::http::problem::{Kind, Problem};
@@ -42,6 +43,7 @@ pub struct Service {
     /// The weight of all waves under way: half of what a connection holds, the rest is for others.
     pub(super) waves: Semaphore,
     pub(super) wave_weight_max: usize,
+    pub(super) feeds: Rc<Feeds>,
     bulks: Arc<Semaphore>,
     connections: Rc<Connections>,
     access: Access,
@@ -62,6 +64,7 @@ impl Service {
         connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
         let waves_weight = config.requests_max.div_ceil(2) as usize;
+        let metrics = Metrics::new()?;
         Ok(Rc::new(Self {
             cluster,
             body_bytes_max: config.body_bytes_max,
@@ -73,15 +76,17 @@ impl Service {
             bulks: Arc::new(Semaphore::new(BULKS_MAX)),
             connections,
             access: Access::of(config),
-            metrics: Metrics::new()?,
+            feeds: Feeds::new(config, metrics.watch.clone()),
+            metrics,
             bodies: Arc::new(Semaphore::new(config.bodies_max as usize)),
             stopping: Cell::new(false),
         }))
     }
 
-    /// Is ready no more.
+    /// Is ready no more, and ends the streams that would never end.
     pub fn stop(&self) {
         self.stopping.set(true);
+        self.feeds.stop();
     }
 
     /// Answers one request.
@@ -128,6 +133,7 @@ impl Service {
             (Route::Kv, Method::DELETE) => self.delete(&request).await,
             (route, Method::POST) => Box::pin(self.post(route, request)).await,
             (Route::Bulk, Method::GET | Method::HEAD) => Box::pin(self.export(&request)).await,
+            (Route::Watch, Method::GET | Method::HEAD) => Box::pin(self.watch(&request)).await,
             (Route::Discovery, Method::GET | Method::HEAD) => Ok(discovery(&request)),
             (route, Method::GET | Method::HEAD) => self.show(route, request.uri().query()).await,
             (route, _) => Err(Problem::method_not_allowed(route.allow())),
@@ -152,6 +158,7 @@ impl Service {
             Route::Keys => self.keys(query).await,
             Route::Members => self.members(query),
             Route::Metrics => {
+                self.metrics.watch.clients.set(self.feeds.clients() as i64);
                 let text = self.metrics.text(&self.cluster, self.connections.count());
                 Ok(whole(StatusCode::OK, "text/plain; version=0.0.4", text))
             }

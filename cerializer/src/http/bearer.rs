@@ -2,6 +2,8 @@
 
 use hyper::header::{AUTHORIZATION, HeaderMap};
 
+use super::percent;
+
 /// Whether `headers` carry `token`, compared in a time that does not tell how much of it fits.
 pub fn carries(headers: &HeaderMap, token: &str) -> bool {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
@@ -10,6 +12,13 @@ pub fn carries(headers: &HeaderMap, token: &str) -> bool {
     given.is_some_and(|(scheme, given)| {
         scheme.eq_ignore_ascii_case(b"bearer ") && same(given.trim_ascii(), token.as_bytes())
     })
+}
+
+/// Whether the first `token=` of `query` is `token`.
+pub fn stands_in(query: Option<&str>, token: &str) -> bool {
+    let given = query.unwrap_or_default().split('&').find_map(|part| part.strip_prefix("token="));
+    let given = given.and_then(|given| percent::decode(given.as_bytes()).ok());
+    given.is_some_and(|given| same(&given, token.as_bytes()))
 }
 
 /// Looks at every byte, wherever the first difference is. The length is no secret.

@@ -22,6 +22,7 @@
 //! * [`item`]: operations in JSON.
 //! * [`long_value`]: a value in JSON that is decoded in pieces.
 //! * [`upstash`]: Redis commands in JSON.
+//! * [`event`]: changes as server-sent events.
 //! * [`openapi`]: the description of it all.
 
 pub mod accept;
@@ -30,6 +31,7 @@ pub mod bearer;
 pub mod condition;
 pub mod cors;
 pub mod envelope;
+pub mod event;
 pub mod head;
 pub mod host;
 pub mod item;

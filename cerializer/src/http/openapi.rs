@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::envelope;
 use super::problem::Kind;
 use super::reply::{Reply, whole};
-use super::route::{KV_IN_DATABASE, Route};
+use super::route::{KV_IN_DATABASE, Route, WATCH_IN_DATABASE};
 
 const SOURCE: &str =
     concat!(include_str!("../../api/paths.toml"), include_str!("../../api/components.toml"));
@@ -44,7 +44,9 @@ pub fn page() -> Reply {
 fn description() -> Value {
     let mut all: Value = toml::from_str(SOURCE).expect("a test has read this constant");
     all["info"]["version"] = env!("CARGO_PKG_VERSION").into();
-    all["paths"][KV_IN_DATABASE] = in_database(all["paths"][Route::Kv.template()].clone());
+    for (route, path) in [(Route::Kv, KV_IN_DATABASE), (Route::Watch, WATCH_IN_DATABASE)] {
+        all["paths"][path] = in_database(all["paths"][route.template()].clone());
+    }
     for path in members(&mut all["paths"]) {
         members(path).filter_map(Value::as_object_mut).for_each(add_problems);
         if let Some(get) = path.get("get") {
@@ -54,7 +56,7 @@ fn description() -> Value {
     all
 }
 
-/// The operations on a key once more, with a database in their path.
+/// The operations of a path once more, with a database in it.
 fn in_database(mut path: Value) -> Value {
     for member in members(&mut path) {
         if let Some(parameters) = member.as_array_mut() {

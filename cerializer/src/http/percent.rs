@@ -38,6 +38,15 @@ pub fn decode(text: &[u8]) -> Result<Cow<'_, [u8]>, BadPercent> {
     Ok(Cow::Owned(bytes))
 }
 
+/// `bytes` as they may stand in a path, or as the value of a parameter.
+pub fn encode(bytes: &[u8]) -> String {
+    let written = |byte: &u8| {
+        let is_plain = byte.is_ascii_alphanumeric() || b"-._~/:".contains(byte);
+        if is_plain { char::from(*byte).to_string() } else { format!("%{byte:02X}") }
+    };
+    bytes.iter().map(written).collect()
+}
+
 fn hex(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).map(|value| value as u8)
 }

@@ -41,6 +41,20 @@ pub trait Pieces: std::fmt::Debug {
     fn bytes_left(&self) -> Option<u64>;
 }
 
+/// Pieces that a task makes.
+impl Pieces for tokio::sync::mpsc::Receiver<std::io::Result<Bytes>> {
+    fn poll_piece(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<std::io::Result<Bytes>>> {
+        self.poll_recv(cx)
+    }
+
+    fn bytes_left(&self) -> Option<u64> {
+        None
+    }
+}
+
 impl Body {
     /// A body of these bytes.
     pub fn whole(bytes: impl Into<Bytes>) -> Self {

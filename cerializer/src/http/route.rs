@@ -11,6 +11,9 @@ use crate::key::OwnedKey;
 /// [`Route::Kv`] in any database.
 pub const KV_IN_DATABASE: &str = "/v1/db/{database}/kv/{key}";
 
+/// [`Route::Watch`] in any database.
+pub const WATCH_IN_DATABASE: &str = "/v1/db/{database}/watch";
+
 /// A path that is served.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Route {
@@ -32,6 +35,8 @@ pub enum Route {
     Batch,
     /// `/v1/bulk`
     Bulk,
+    /// `/v1/watch`, and [`WATCH_IN_DATABASE`]
+    Watch,
     /// `/`
     Root,
     /// `/pipeline`
@@ -48,7 +53,7 @@ pub enum Route {
 
 impl Route {
     /// Every route.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Kv,
         Self::Keys,
         Self::Members,
@@ -58,6 +63,7 @@ impl Route {
         Self::Ready,
         Self::Batch,
         Self::Bulk,
+        Self::Watch,
         Self::Root,
         Self::Pipeline,
         Self::Transaction,
@@ -85,6 +91,7 @@ impl Route {
             "/multi-exec" => Self::Transaction,
             "/openapi.json" => Self::OpenApi,
             "/docs" => Self::Docs,
+            _ if matches!(database_and_rest(path), Some((_, "watch"))) => Self::Watch,
             _ => Self::None,
         }
     }
@@ -101,6 +108,7 @@ impl Route {
             Self::Ready => "/readyz",
             Self::Batch => "/v1/batch",
             Self::Bulk => "/v1/bulk",
+            Self::Watch => "/v1/watch",
             Self::Root => "/",
             Self::Pipeline => "/pipeline",
             Self::Transaction => "/multi-exec",
@@ -145,18 +153,34 @@ pub enum BadKey {
         bytes: usize,
     },
     /// Something else behind `/v1/db/`.
-    #[error("there is no such database: write /v1/db/N/kv/KEY, with N from 0 to 31")]
+    #[error("there is no such database: write /v1/db/N/..., with N from 0 to 31")]
     Database,
     /// A broken escape.
     #[error("the key is not percent-encoded: {0}")]
     Percent(#[from] BadPercent),
 }
 
+fn database_and_rest(path: &str) -> Option<(&str, &str)> {
+    let rest = path.strip_prefix("/v1/")?;
+    rest.strip_prefix("db/").map_or(Some(("0", rest)), |rest| rest.split_once('/'))
+}
+
+fn numbered(database: &str) -> Result<Database, BadKey> {
+    database.parse::<u8>().ok().and_then(Database::new).ok_or(BadKey::Database)
+}
+
+/// The database that `path`, of [`Route::Watch`], names.
+///
+/// # Errors
+///
+/// There is no such one.
+pub fn watched_database(path: &str) -> Result<Database, BadKey> {
+    numbered(database_and_rest(path).unwrap_or_default().0)
+}
+
 /// As they are written, if it is a path of [`Route::Kv`].
 fn database_and_key(path: &str) -> Option<(&str, &str)> {
-    let rest = path.strip_prefix("/v1/")?;
-    let (database, rest) =
-        rest.strip_prefix("db/").map_or(Some(("0", rest)), |rest| rest.split_once('/'))?;
+    let (database, rest) = database_and_rest(path)?;
     // Without a slash, too: an empty key is a better guess than another path.
     Some((database, if rest == "kv" { "" } else { rest.strip_prefix("kv/")? }))
 }
@@ -168,7 +192,7 @@ fn database_and_key(path: &str) -> Option<(&str, &str)> {
 /// It is empty, longer than `limits::KEY_BYTES_MAX`, not percent-encoded, or in no database.
 pub fn key(path: &str) -> Result<OwnedKey, BadKey> {
     let (database, text) = database_and_key(path).ok_or(BadKey::Empty)?;
-    let database = database.parse::<u8>().ok().and_then(Database::new).ok_or(BadKey::Database)?;
+    let database = numbered(database)?;
     let key = percent::decode(text.as_bytes())?;
     match key.len() {
         0 => Err(BadKey::Empty),

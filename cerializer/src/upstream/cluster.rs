@@ -210,6 +210,11 @@ impl Cluster {
         known.ring.nodes().iter().cloned().zip(slots).collect()
     }
 
+    /// Of every node that is known, seeds included.
+    pub fn addresses(&self) -> Vec<String> {
+        self.known.borrow().by_address.keys().cloned().collect()
+    }
+
     /// Looks for requests that have waited too long.
     pub fn check(&self) {
         self.idle.check();

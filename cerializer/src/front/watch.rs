@@ -1,0 +1,64 @@
+//! `GET /v1/watch`: changes as server-sent events.
+//!
+//! The nodes are watched once for each database ([`feeds`]). What they tell is kept for a while
+//! ([`backlog`]), and each client has nothing but its place in that ([`subscriber`]).
+
+mod backlog;
+pub(super) mod feeds;
+mod subscriber;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use hyper::header::HeaderValue;
+use hyper::{Request, StatusCode};
+use piccolo_schema::database::Database;
+use tokio::sync::mpsc;
+
+use super::inbound::Inbound;
+use super::service::Service;
+use crate::http::problem::Problem;
+use crate::http::reply::{Body, Reply, whole};
+use crate::http::{event, percent, query, route, ttl};
+use subscriber::Subscriber;
+
+/// Longest silence of a stream. A client that is gone shows only when it is written to.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+const EVENT_STREAM: &str = "text/event-stream";
+
+impl Service {
+    pub(super) async fn watch(&self, asked: &Request<Inbound>) -> Result<Reply, Problem> {
+        let database = route::watched_database(asked.uri().path()).map_err(Problem::bad_request)?;
+        let [prefix, after, span, _] =
+            query::parse(asked.uri().query(), ["prefix", "after", "for", "token"])
+                .map_err(Problem::bad_request)?;
+        let span = span.map(|text| ttl::parse(&text).map(Duration::from_millis)).transpose();
+        let span = span.map_err(|error| Problem::bad_request(format!("for: {error}")))?;
+        let last_id = asked.headers().get("last-event-id").map(HeaderValue::as_bytes);
+        let backlog = match self.feeds.join(database, &self.cluster).await {
+            // A browser that comes back and is refused by a status never tries again.
+            Err(problem) if last_id.is_some() => {
+                return Ok(whole(StatusCode::OK, EVENT_STREAM, event::problem(&problem)));
+            }
+            joined => joined?,
+        };
+        let prefix = prefix.unwrap_or_default().into_owned();
+        let export = format!("/v1/bulk?prefix={}", percent::encode(&prefix));
+        let mut subscriber = Subscriber {
+            feeds: Rc::clone(&self.feeds),
+            backlog,
+            prefix,
+            read: (database == Database::FIRST).then_some(export),
+            number: 0,
+            silence_max: SILENCE_MAX.min(self.body_timeout / 2),
+        };
+        let first = subscriber.begin(last_id.or(after.as_deref()).filter(|id| !id.is_empty()));
+        let (client, events) = mpsc::channel(1);
+        tokio::task::spawn_local(subscriber.run(first, span.unwrap_or(Duration::MAX), client));
+        let mut reply = whole(StatusCode::OK, EVENT_STREAM, "").map(|_| Body::pieces(events));
+        // Else nginx holds events back until its buffer is full.
+        reply.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+        Ok(reply)
+    }
+}

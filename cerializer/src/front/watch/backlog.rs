@@ -1,0 +1,78 @@
+//! The latest events of a database, written once for all its clients.
+
+use std::collections::VecDeque;
+
+use piccolo_client::watch::{Cause, Notice};
+
+use crate::http::event::{self, EventId, Reset};
+use crate::http::problem::Problem;
+
+/// Events, of which the oldest make room for new ones.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    feed: u64,
+    events: VecDeque<Kept>,
+    /// Events that are kept no more.
+    dropped: u64,
+    bytes: usize,
+    pub(super) is_ready: bool,
+    /// Why no more will come.
+    pub(super) problem: Option<Problem>,
+}
+
+/// One event.
+#[derive(Debug)]
+pub(super) enum Kept {
+    Change { key: Box<[u8]>, text: Box<[u8]> },
+    Reset(Reset),
+}
+
+impl Kept {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Change { key, text } => size_of::<Self>() + key.len() + text.len(),
+            Self::Reset(_) => size_of::<Self>(),
+        }
+    }
+}
+
+impl Backlog {
+    pub(super) fn new(feed: u64) -> Self {
+        Self { feed, ..Self::default() }
+    }
+
+    pub(super) fn id(&self, number: u64) -> EventId {
+        EventId { feed: self.feed, number }
+    }
+
+    /// The number of the latest event.
+    pub(super) fn end(&self) -> u64 {
+        self.dropped + self.events.len() as u64
+    }
+
+    /// The events behind that of `number`, if all of them are kept.
+    pub(super) fn after(&self, number: u64) -> Option<impl Iterator<Item = &Kept>> {
+        Some(self.events.range(number.checked_sub(self.dropped)? as usize..))
+    }
+
+    pub(super) fn push(&mut self, notice: Notice, now_ms: u64) {
+        let kept = match notice {
+            Notice::Ready => return self.is_ready = true,
+            Notice::Reset(Cause::Flushed) => Kept::Reset(Reset::Flushed),
+            Notice::Reset(_) => Kept::Reset(Reset::Gap),
+            Notice::Change(change) => {
+                let text = event::change(self.id(self.end() + 1), &change, now_ms);
+                Kept::Change { key: change.key.into(), text: text.into() }
+            }
+        };
+        self.bytes += kept.bytes();
+        self.events.push_back(kept);
+    }
+
+    pub(super) fn trim(&mut self, bytes_max: usize) {
+        while let Some(oldest) = self.events.pop_front_if(|_| self.bytes > bytes_max) {
+            self.bytes -= oldest.bytes();
+            self.dropped += 1;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! One watch of the nodes for each database that has clients. Each has a thread, so that reading
+//! every copy of every change delays no request.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::rc::Rc;
+use std::time::Duration;
+
+use piccolo_client::watch::{Notice, Watch, Watcher};
+use piccolo_client::{Database, Error, Greeting};
+use tokio::sync::{mpsc, watch};
+
+use super::backlog::Backlog;
+use crate::clock::{stopwatch, wall_ms};
+use crate::config::Config;
+use crate::front::metrics::WatchMetrics;
+use crate::http::problem::{Kind, Problem};
+use crate::upstream::cluster::Cluster;
+
+/// Bytes of the backlogs together.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
+
+/// Time for which a feed goes on without a client: one may come back.
+const UNUSED_MAX: Duration = Duration::from_mins(1);
+
+/// Notices that a thread hands over at once at most.
+const LOT_NOTICES_MAX: usize = 512;
+
+/// Time after which it hands over none, and so learns whether it is still wanted.
+const LOT_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a client waits for a feed to begin: the watch gives a member up sooner, and says which.
+const START_LIMIT: Duration = Duration::from_secs(15);
+
+type Lot = Result<Vec<Notice>, Error>;
+
+/// The databases that are watched.
+#[derive(Debug)]
+pub(in crate::front) struct Feeds {
+    backlogs: RefCell<BTreeMap<Database, watch::Sender<Backlog>>>,
+    greeting: Greeting,
+    /// Half of all connections: the rest is for requests.
+    clients_max: usize,
+    pub(super) metrics: WatchMetrics,
+}
+
+impl Feeds {
+    pub(in crate::front) fn new(config: &Config, metrics: WatchMetrics) -> Rc<Self> {
+        let password = config.node_password.clone().unwrap_or_default().into_bytes();
+        Rc::new(Self {
+            backlogs: RefCell::default(),
+            greeting: Greeting { password, name: "cerializer-watch".to_owned(), pieces: false },
+            clients_max: config.connections_max.div_ceil(2) as usize,
+            metrics,
+        })
+    }
+
+    pub(in crate::front) fn clients(&self) -> usize {
+        self.backlogs.borrow().values().map(watch::Sender::receiver_count).sum()
+    }
+
+    /// Ends every stream.
+    pub(in crate::front) fn stop(&self) {
+        for backlog in self.backlogs.borrow().values() {
+            backlog.send_modify(|all| all.problem = Some(Problem::new(Kind::Busy, "stopping")));
+        }
+    }
+
+    /// The backlog of a database for one more client, once every change from now on gets there.
+    pub(super) async fn join(
+        self: &Rc<Self>,
+        database: Database,
+        cluster: &Cluster,
+    ) -> Result<watch::Receiver<Backlog>, Problem> {
+        if self.clients() >= self.clients_max {
+            let detail = format!("{} clients watch: half of --connections-max", self.clients_max);
+            return Err(Problem::new(Kind::Busy, detail));
+        }
+        let running = self.backlogs.borrow().get(&database).map(watch::Sender::subscribe);
+        let mut backlog = running.map_or_else(|| self.begin(database, cluster), Ok)?;
+        let decided = backlog.wait_for(|backlog| backlog.is_ready || backlog.problem.is_some());
+        let problem = match tokio::time::timeout(START_LIMIT, decided).await {
+            Ok(Ok(backlog)) => backlog.problem.clone(),
+            _ => Some(Problem::new(Kind::NoNode, "a watch needs every member, and one is silent")),
+        };
+        problem.map_or(Ok(backlog), Err)
+    }
+
+    fn begin(
+        self: &Rc<Self>,
+        database: Database,
+        cluster: &Cluster,
+    ) -> Result<watch::Receiver<Backlog>, Problem> {
+        let watcher = Watcher::new(&cluster.addresses(), self.greeting.clone(), database, b"");
+        let (to_feed, lots) = mpsc::channel(2);
+        let listen = move || {
+            let mut watch = Watch::new(watcher);
+            while to_feed.blocking_send(next_lot(&mut watch)).is_ok() {}
+        };
+        let thread = std::thread::Builder::new().name(format!("watch-{database}")).spawn(listen);
+        thread.map_err(|error| Problem::new(Kind::Busy, format!("no thread to watch: {error}")))?;
+        let (backlog, first) = watch::channel(Backlog::new(RandomState::new().hash_one(database)));
+        self.backlogs.borrow_mut().insert(database, backlog.clone());
+        let feeds = Rc::clone(self);
+        tokio::task::spawn_local(async move {
+            let problem = feeds.fill(&backlog, lots).await;
+            backlog.send_modify(|backlog| backlog.problem = Some(problem));
+            feeds.backlogs.borrow_mut().remove(&database);
+        });
+        Ok(first)
+    }
+
+    /// Returns why it is over.
+    async fn fill(
+        &self,
+        backlog: &watch::Sender<Backlog>,
+        mut lots: mpsc::Receiver<Lot>,
+    ) -> Problem {
+        let mut used = stopwatch();
+        while stopwatch() < used + UNUSED_MAX
+            && let Some(lot) = lots.recv().await
+        {
+            let notices = match lot {
+                Ok(notices) => notices,
+                Err(Error::Unreachable { detail }) => return Problem::new(Kind::NoNode, detail),
+                Err(error) => return Problem::new(Kind::BadGateway, error),
+            };
+            backlog.send_if_modified(|backlog| {
+                let (is_news, now_ms) = (!notices.is_empty(), wall_ms());
+                // First, so that no lot is too long for a client that keeps up.
+                backlog.trim(BACKLOG_BYTES_MAX / self.backlogs.borrow().len());
+                for notice in notices {
+                    backlog.push(notice, now_ms);
+                }
+                is_news
+            });
+            if !backlog.is_closed() {
+                used = stopwatch();
+            }
+            tokio::task::yield_now().await;
+        }
+        Problem::new(Kind::Busy, "the watch has ended")
+    }
+}
+
+fn next_lot(watch: &mut Watch) -> Lot {
+    let first = watch.wait_for(LOT_PAUSE)?;
+    // An error stays, and is the next lot.
+    let rest = std::iter::from_fn(|| watch.wait_for(Duration::ZERO).ok().flatten());
+    Ok(first.into_iter().chain(rest).take(LOT_NOTICES_MAX).collect())
+}

@@ -1,0 +1,108 @@
+//! One client of a feed, which gets events as fast as it takes them.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, watch};
+
+use super::backlog::{Backlog, Kept};
+use super::feeds::Feeds;
+use crate::clock::stopwatch;
+use crate::http::event::{self, EventId, Reset};
+
+/// Bytes of events that are handed to a client at once, about.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// A client, and where it stands.
+pub(super) struct Subscriber {
+    pub(super) feeds: Rc<Feeds>,
+    pub(super) backlog: watch::Receiver<Backlog>,
+    pub(super) prefix: Vec<u8>,
+    /// The path at which it reads its keys.
+    pub(super) read: Option<String>,
+    /// Of the last event that it was given, or spared.
+    pub(super) number: u64,
+    pub(super) silence_max: Duration,
+}
+
+impl Subscriber {
+    /// Takes its place: behind `last_id`, or else at the end. Returns what it is told first.
+    pub(super) fn begin(&mut self, last_id: Option<&[u8]>) -> Vec<u8> {
+        self.number = self.backlog.borrow().end();
+        let end = self.id();
+        match last_id.map(EventId::parse) {
+            None => event::read_now(end, None, self.read.as_deref()),
+            Some(Some(id)) if id.feed == end.feed && id.number <= end.number => {
+                self.number = id.number;
+                event::progress(id)
+            }
+            Some(_) => self.reset(Reset::UnknownId),
+        }
+    }
+
+    /// Streams until the client is gone, the feed has ended, or `span` is over.
+    pub(super) async fn run(
+        mut self,
+        mut piece: Vec<u8>,
+        span: Duration,
+        client: mpsc::Sender<io::Result<Bytes>>,
+    ) {
+        let (end, mut is_last) = (stopwatch().saturating_add(span), false);
+        while client.send(Ok(piece.into())).await.is_ok() && !is_last {
+            let silence = self.silence_max.min(end.saturating_sub(stopwatch()));
+            (piece, is_last) = match tokio::time::timeout(silence, self.next_piece()).await {
+                Ok(Ok(events)) => (events, stopwatch() >= end),
+                Ok(Err(last_words)) => (last_words, true),
+                Err(_) => (event::progress(self.id()), stopwatch() >= end),
+            };
+        }
+    }
+
+    /// Waits for events, or for why none will come.
+    async fn next_piece(&mut self) -> Result<Vec<u8>, Vec<u8>> {
+        loop {
+            let events = self.take_events();
+            if !events.is_empty() {
+                return Ok(events);
+            }
+            if let Some(problem) = &self.backlog.borrow().problem {
+                return Err(event::problem(problem));
+            }
+            self.backlog.changed().await.map_err(|_| event::progress(self.id()))?;
+        }
+    }
+
+    fn take_events(&mut self) -> Vec<u8> {
+        let backlog = self.backlog.borrow();
+        let Some(mut events) = backlog.after(self.number) else {
+            self.number = backlog.end();
+            return self.reset(Reset::TooSlow);
+        };
+        let mut piece = Vec::new();
+        while piece.len() < PIECE_BYTES
+            && let Some(kept) = events.next()
+        {
+            self.number += 1;
+            match kept {
+                Kept::Change { key, text } if key.starts_with(&self.prefix) => {
+                    self.feeds.metrics.events.inc();
+                    piece.extend_from_slice(text);
+                }
+                Kept::Change { .. } => {}
+                Kept::Reset(reset) => piece.extend(self.reset(*reset)),
+            }
+        }
+        piece
+    }
+
+    fn reset(&self, reset: Reset) -> Vec<u8> {
+        self.feeds.metrics.resets.with_label_values(&[reset.word()]).inc();
+        event::read_now(self.id(), Some(reset), self.read.as_deref())
+    }
+
+    fn id(&self) -> EventId {
+        self.backlog.borrow().id(self.number)
+    }
+}
