@@ -1,9 +1,7 @@
 //! `GET /v1/bulk`: keys with their values as lines of JSON, read as fast as the client takes them.
 
 use std::io;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
@@ -17,7 +15,7 @@ use super::representation::facts;
 use super::service::Service;
 use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
-use crate::http::reply::{Body, Pieces, Reply, whole};
+use crate::http::reply::{Body, Reply, whole};
 use crate::http::{base64, envelope, query};
 use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
@@ -58,7 +56,7 @@ impl Service {
         // Before the head, while a failure can still have a status.
         let first = export.page(0).await?;
         tokio::task::spawn_local(export.run(first));
-        Ok(whole(StatusCode::OK, "application/x-ndjson", "").map(|_| Body::pieces(Lines(lines))))
+        Ok(whole(StatusCode::OK, "application/x-ndjson", "").map(|_| Body::pieces(lines)))
     }
 }
 
@@ -157,22 +155,5 @@ impl Export {
             place.send(Ok(std::mem::take(&mut self.text).into()));
         }
         Ok(())
-    }
-}
-
-/// The client's end of an export.
-#[derive(Debug)]
-struct Lines(mpsc::Receiver<io::Result<Bytes>>);
-
-impl Pieces for Lines {
-    fn poll_piece(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Bytes>>> {
-        self.0.poll_recv(cx)
-    }
-
-    fn bytes_left(&self) -> Option<u64> {
-        None
     }
 }
