@@ -24,6 +24,9 @@ use recent::Recent;
 /// Bytes of committed steps that the shards of a node keep together, and of those that wait for it.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 
+/// What one of many shards may keep all the same: a whole database may lie in it.
+const SHARD_BYTES_MIN: usize = 4 << 20;
+
 /// The steps of one shard.
 #[derive(Debug)]
 pub(crate) struct History {
@@ -57,7 +60,7 @@ impl Trail {
 
 impl History {
     pub(super) fn new(share: Share, context: &Context) -> Self {
-        let bytes_max = KEPT_BYTES_MAX / usize::from(context.shards);
+        let bytes_max = (KEPT_BYTES_MAX / usize::from(context.shards)).max(SHARD_BYTES_MIN);
         Self {
             share,
             hasher: context.hasher,
