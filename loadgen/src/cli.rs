@@ -7,7 +7,7 @@ use piccolo_program::manual::Manual;
 
 use crate::bench::plan::{ANSWER_LIMIT, Length, Plan};
 use crate::clock::{MILLISECOND, SECOND};
-use crate::habits::HostAndPort;
+use crate::habits::{HostAndPort, threads};
 use crate::keys::Dist;
 use crate::mix::{Mix, Op};
 use crate::protocol::Setup;
@@ -108,7 +108,7 @@ pub(crate) struct Clients {
     #[arg(short = 'P', long, default_value_t = 1, value_name = "N", value_parser = range(100_000))]
     pub(crate) pipeline: u32,
     /// Threads
-    #[arg(short, long, default_value_t = 1, value_name = "N", value_parser = range(1024))]
+    #[arg(short, long, default_value_t = 1, value_name = "N", value_parser = threads)]
     pub(crate) threads: u32,
     /// AUTH of Redis, or the bearer token of HTTP
     #[arg(short = 'a', long, env = "LOADGEN_PASSWORD", hide_env_values = true)]
@@ -182,9 +182,12 @@ pub(crate) struct VerifyFlags {
 /// Flags of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareFlags {
-    /// A target and its name; ratios are to the first
-    #[arg(long = "target", required = true, value_name = "NAME=URL", value_parser = named)]
-    pub(crate) targets: Vec<(String, Target)>,
+    /// Targets; ratios are to the first
+    #[arg(value_name = "TARGETS", required_unless_present = "named", conflicts_with = "named")]
+    unnamed: Vec<Target>,
+    /// In place of those: a target and its name
+    #[arg(long = "target", value_name = "NAME=URL", value_parser = named)]
+    named: Vec<(String, Target)>,
     /// Processes of a target's server: NAME=PID,PID
     #[arg(long = "pid", value_name = "NAME=PID,...", value_parser = pids)]
     pub(crate) pids: Vec<(String, Vec<u32>)>,
@@ -231,6 +234,14 @@ impl Load {
             pids,
             ..plan(target, &self.clients, &self.data)
         }
+    }
+}
+
+impl CompareFlags {
+    /// Each with its name, which is its URL unless one was given.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (String, &Target)> {
+        let named = self.named.iter().map(|(name, target)| (name.clone(), target));
+        named.chain(self.unnamed.iter().map(|target| (target.to_string(), target)))
     }
 }
 
@@ -338,6 +349,31 @@ mod tests {
             assert!(Cli::try_parse_from(["loadgen", command, "-c", "1"]).is_err());
             assert!(Cli::try_parse_from(["loadgen", command, "-h", "host"]).is_ok());
         }
+    }
+
+    fn typed(line: &str) -> Result<Command, clap::Error> {
+        let words = crate::habits::spelt_out(line.split(' ').map(Into::into).collect());
+        Cli::try_parse_from(words).map(|cli| cli.command)
+    }
+
+    #[test]
+    fn a_target_alone_is_a_run() {
+        assert!(matches!(typed("loadgen h:1 -n 5"), Ok(Command::Run(_))));
+    }
+
+    #[test]
+    fn operations_in_place_of_threads_are_told_their_flag() {
+        assert!(typed("loadgen -p 1 -t set,get").unwrap_err().to_string().contains("--ratio"));
+    }
+
+    #[test]
+    fn compared_targets_go_by_their_urls_without_passwords() {
+        let Ok(Command::Compare(flags)) = typed("loadgen compare a:1 redis://:secret@b") else {
+            panic!("not taken");
+        };
+        let names: Vec<_> = flags.targets().map(|(name, _)| name).collect();
+        assert_eq!(names, ["resp://a:1", "resp://b:6379"]);
+        assert!(typed("loadgen compare").is_err());
     }
 
     #[test]

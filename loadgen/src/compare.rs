@@ -24,7 +24,7 @@ pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), LoadE
         runs[at].push(bench::run(&plans[at], &mut |count| progress.show(count, "answers"))?);
     }
     progress.clear();
-    let names = flags.targets.iter().map(|(name, _)| name.clone());
+    let names = flags.targets().map(|(name, _)| name);
     let comparison = Comparison::of(names.zip(runs).collect(), flags.interleave);
     let printed = match flags.format {
         Format::Text => comparison.print(out),
@@ -37,15 +37,15 @@ pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), LoadE
 }
 
 fn plans(flags: &CompareFlags) -> Result<Vec<Plan>, LoadError> {
-    let named = |name: &String| flags.targets.iter().any(|(target, _)| target == name);
+    let named = |name: &String| flags.targets().any(|(target, _)| target == *name);
     if let Some((name, _)) = flags.pids.iter().find(|(name, _)| !named(name)) {
         return Err(LoadError::Usage(format!("--pid names {name:?}, but no --target does")));
     }
-    let plan = |(name, target): &(String, _)| {
-        let pids = flags.pids.iter().find(|(of, _)| of == name);
+    let plan = |(name, target): (String, _)| {
+        let pids = flags.pids.iter().find(|(of, _)| *of == name);
         flags.load.plan(target, pids.map(|(_, pids)| pids.clone()).unwrap_or_default())
     };
-    Ok(flags.targets.iter().map(plan).collect())
+    Ok(flags.targets().map(plan).collect())
 }
 
 /// Which target runs when.

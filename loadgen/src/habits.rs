@@ -30,7 +30,8 @@ impl HostAndPort {
     }
 }
 
-/// Makes `--help` of a `-h` that no host follows, and `run` the command where flags come first.
+/// Makes `--help` of a `-h` that no host follows, and `run` the command where flags or a target
+/// come first.
 pub(crate) fn spelt_out(mut words: Vec<OsString>) -> Vec<OsString> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     for at in 1..words.len() {
@@ -39,8 +40,15 @@ pub(crate) fn spelt_out(mut words: Vec<OsString>) -> Vec<OsString> {
         }
     }
     let is_own = |word: &OsString| ["--help", "--version", "-V"].iter().any(|own| word == own);
-    if words.get(1).is_some_and(|first| is_flag(first) && !is_own(first)) {
+    let is_target = |word: &OsString| word.as_encoded_bytes().contains(&b':');
+    if words.get(1).is_some_and(|first| is_target(first) || (is_flag(first) && !is_own(first))) {
         words.insert(1, "run".into());
     }
     words
+}
+
+/// Reads `-t`, by which `redis-benchmark` is told its operations.
+pub(crate) fn threads(text: &str) -> Result<u32, &'static str> {
+    let count = text.parse().ok().filter(|count| (1..=1024).contains(count));
+    count.ok_or("give 1 to 1024 threads; operations are chosen as in --ratio get=1,set=1")
 }

@@ -1,8 +1,12 @@
 //! What is measured: a protocol and an address.
 
 use std::fmt;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::str::FromStr;
+use std::time::Duration;
+
+/// How long each of the addresses of one name has to take a connection.
+const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
 /// A target as given on the command line, e.g. `resp://127.0.0.1:7379`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,13 +32,23 @@ pub(crate) enum Kind {
 }
 
 impl Target {
-    /// The first address that the name resolves to.
+    /// The address that the name stands for.
     pub(crate) fn resolve(&self) -> Result<SocketAddr, String> {
-        let mut found = self.authority.to_socket_addrs().map_err(|error| {
+        let found = self.authority.to_socket_addrs().map_err(|error| {
             format!("cannot resolve {}: {error}; check the name of the host", self.authority)
         })?;
-        found.next().ok_or_else(|| format!("{} has no address", self.authority))
+        listening(found.as_slice()).ok_or_else(|| format!("{} has no address", self.authority))
     }
+}
+
+/// Of several addresses the first that takes a connection, else the first: `localhost` is often
+/// `::1` before it is `127.0.0.1`.
+fn listening(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    if let [only] = addresses {
+        return Some(*only);
+    }
+    let listens = |address: &&_| TcpStream::connect_timeout(address, CONNECT_LIMIT).is_ok();
+    addresses.iter().find(listens).or(addresses.first()).copied()
 }
 
 impl FromStr for Target {
@@ -94,6 +108,16 @@ const SCHEMES: [(&str, Kind); 4] = [
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn of_several_addresses_one_that_listens_is_taken() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap();
+        let client = TcpStream::connect(open).unwrap();
+        let closed = client.local_addr().unwrap();
+        assert_eq!(listening(&[closed, open]), Some(open));
+        assert_eq!(listening(&[closed, closed]), Some(closed));
+    }
 
     #[test]
     fn targets_are_read_and_printed_alike() {
