@@ -4,6 +4,8 @@
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
+#[path = "tidy/packages.rs"]
+mod packages;
 #[path = "tidy/sources.rs"]
 mod sources;
 

@@ -1,0 +1,89 @@
+# Three nodes, for clients at piccolo:7379. It needs an image and a secret: docs/guide/installing.md.
+apiVersion: v1
+kind: Service
+metadata: {name: piccolo}
+spec:
+  selector: {app: piccolo}
+  ports: [{name: client, port: 7379}, {name: cluster, port: 7382}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: piccolo-nodes}
+spec:
+  selector: {app: piccolo}
+  clusterIP: None
+  # No node is ready before it has found the others by these names.
+  publishNotReadyAddresses: true
+  ports: [{name: admin, port: 7381}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: piccolo}
+spec:
+  selector: {matchLabels: {app: piccolo}}
+  maxUnavailable: 1
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: piccolo}
+spec:
+  selector: {matchLabels: {app: piccolo}}
+  serviceName: piccolo-nodes
+  replicas: 3
+  # They start together, since none gets ready alone. Updates go one pod at a time all the same.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  template:
+    metadata: {labels: {app: piccolo}}
+    spec:
+      # Its variables, such as PICCOLO_PORT, would look like misspelt settings.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # Longer than --drain.
+      terminationGracePeriodSeconds: 45
+      securityContext: {runAsNonRoot: true, fsGroup: 7379, seccompProfile: {type: RuntimeDefault}}
+      topologySpreadConstraints:
+        - labelSelector: {matchLabels: {app: piccolo}}
+          topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+      containers:
+        - name: piccolo
+          image: piccolo:0.1.0
+          args:
+            - serve
+            - --join=piccolo-0.piccolo-nodes:7380,piccolo-1.piccolo-nodes:7380,piccolo-2.piccolo-nodes:7380
+            - --expect=3
+            - --data-dir=/var/lib/piccolo/data
+            - --cluster-key=/etc/piccolo/cluster.key
+            - --admin-open-probes
+            - --shards=1
+            - --max-memory=1g
+          env:
+            - name: PICCOLO_HOST
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: PICCOLO_REQUIREPASS
+              valueFrom: {secretKeyRef: {name: piccolo, key: password}}
+          resources: {requests: {cpu: "1", memory: 2Gi}}
+          # An update goes on once this node has its copies again, however long that takes.
+          startupProbe:
+            httpGet: {path: /readyz, port: 7381}
+            periodSeconds: 2
+            failureThreshold: 1000000
+          # Not /readyz: while one node joins or leaves all may say 503, and yet serve every key.
+          readinessProbe: {httpGet: {path: /livez, port: 7381}, timeoutSeconds: 5}
+          livenessProbe: {httpGet: {path: /livez, port: 7381}, timeoutSeconds: 10}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/piccolo}
+            - {name: secret, mountPath: /etc/piccolo}
+      volumes:
+        - {name: secret, secret: {secretName: piccolo, defaultMode: 0440}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: 10Gi}}

@@ -1,0 +1,56 @@
+//! What is installed by the names in `deploy/cargo` is what the project builds and tests.
+
+use std::fs;
+
+use crate::sources::{has_word, root};
+
+/// Each package there, and the folder whose `main.rs` it builds.
+const PACKAGES: [(&str, &str); 3] =
+    [("piccolo", "engine"), ("cerializer", "cerializer"), ("loadgen", "loadgen")];
+
+#[test]
+fn they_have_the_version_and_the_profile_of_the_project() {
+    let (project, theirs) = (read("Cargo.toml"), read("deploy/cargo/Cargo.toml"));
+    for head in ["[workspace.package]", "[profile.release]", "[profile.release.package]"] {
+        assert_eq!(table(&theirs, head), table(&project, head), "deploy/cargo/Cargo.toml: {head}");
+    }
+}
+
+#[test]
+fn they_lock_the_crates_that_the_project_does() {
+    let project = read("Cargo.lock");
+    let theirs = read("deploy/cargo/Cargo.lock");
+    assert!(
+        theirs.lines().filter(|line| line.starts_with("checksum")).all(|sum| project.contains(sum)),
+        "in deploy/cargo: cp ../../Cargo.lock . && cargo update --workspace"
+    );
+}
+
+#[test]
+fn they_depend_on_what_their_programs_name() {
+    for (package, folder) in PACKAGES {
+        let main = read(&format!("{folder}/src/main.rs"));
+        let theirs = dependencies(&format!("deploy/cargo/{package}"));
+        for name in dependencies(folder).iter().filter(|name| has_word(&main, name)) {
+            let is_crate = main.contains(&format!("{name}::"));
+            assert!(!is_crate || theirs.contains(name), "deploy/cargo/{package} lacks {name}");
+        }
+    }
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).unwrap()
+}
+
+/// The lines of a manifest from `head` to the next empty one.
+fn table<'a>(manifest: &'a str, head: &str) -> Vec<&'a str> {
+    let (_, rest) = manifest.split_once(head).unwrap();
+    rest.lines().skip(1).take_while(|line| !line.is_empty()).collect()
+}
+
+/// Those of the package in `folder`, as code spells them.
+fn dependencies(folder: &str) -> Vec<String> {
+    let manifest = read(&format!("{folder}/Cargo.toml"));
+    let name = |line: &str| line.split(['.', ' ']).next().unwrap().replace('-', "_");
+    table(&manifest, "[dependencies]").into_iter().map(name).collect()
+}

@@ -1,0 +1,114 @@
+"""What `installing.py` has made, put into an empty system folder and used there.
+
+installed.py programs FOLDER | packages FOLDER
+"""
+
+import contextlib
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from goals import Goals
+from nodes import until
+from system_folder import PATIENCE, PROGRAMS, ROOT, attempt, enter, shell
+
+SERVICES = ("piccolo", "cerializer")
+PACKAGED_UNITS = Path("/usr/lib/systemd/system")
+# The folder has libc, but no record of it.
+INSTALL = "dpkg --install --force-depends /packages/*.deb"
+goals = Goals()
+
+
+def programs(folder):
+    guide = (ROOT / "docs/guide/installing.md").read_text()
+    steps = re.search(r"## systemd without packages.*?```sh\n(.*?)```", guide, re.S)[1]
+    enter({"/target/release": folder, "/deploy": ROOT / "deploy"})
+    for name in SERVICES:
+        shell(steps.replace("piccolo", name))
+    shell("install target/release/loadgen /usr/local/bin/")
+    use(Path("/etc/systemd/system"))
+
+
+def packages(folder):
+    for package in folder.glob("*.deb"):
+        needed = shell(f"dpkg-deb --field '{package}' Depends")
+        goals.holds(f"{package.name} depends on {needed}", "libc6 (>=" in needed)
+    enter({"/packages": folder})
+    shell(INSTALL)
+    owner = shell("stat -c '%U %a' /var/lib/piccolo")
+    goals.holds("the data directory is the node's alone", owner == "piccolo 700")
+    goals.holds("no unit is enabled", not any(Path("/etc/systemd/system").iterdir()))
+    for name in PROGRAMS:
+        manuals(name)
+    use(PACKAGED_UNITS)
+
+    shell(f"echo 'shards = 2' >>/etc/piccolo.toml; {INSTALL}")
+    goals.holds("an upgrade keeps the settings", "shards = 2" in shell("cat /etc/piccolo.toml"))
+    shell(f"dpkg --purge {' '.join(PROGRAMS)}")
+    left = [path for path in ("/usr/bin/piccolo", "/etc/piccolo.toml") if Path(path).exists()]
+    goals.holds("purging takes program and settings away", not left)
+    shell(INSTALL)
+    with unit(PACKAGED_UNITS / "piccolo.service"):
+        goals.holds("the keys outlive that", says("redis-cli -p 7379 GET greeting", "of the unit"))
+
+
+def manuals(name):
+    page = shell(f"zcat /usr/share/man/man1/{name}.1.gz | groff -man -Tascii -P-cbou")
+    goals.holds(f"{name} has a man page", "--version" in page and "warning" not in page)
+    completed = shell(f"""
+        test -s /usr/share/zsh/vendor-completions/_{name}
+        test -s /usr/share/fish/vendor_completions.d/{name}.fish
+        . /usr/share/bash-completion/completions/{name}
+        COMP_WORDS=({name} --vers) COMP_CWORD=1
+        _{name} {name} --vers {name}
+        echo "${{COMPREPLY[@]}}"
+    """)
+    goals.holds(f"bash completes {name}", completed == "--version")
+
+
+def use(units):
+    with running("piccolo dev >/tmp/dev.log"):
+        goals.holds("piccolo dev gets ready", says("cat /tmp/dev.log", "Ctrl-C ends it."))
+        goals.holds("it serves Redis, REST and loadgen", serves("of dev"))
+    for name in SERVICES:
+        faults = shell(f"systemd-analyze verify --recursive-errors=no {units}/{name}.service")
+        goals.holds(f"systemd finds no fault in {name}.service {faults}", not faults)
+        access = shell(f"stat -c '%U:%G %a' /etc/{name}.toml")
+        goals.holds("its settings are hidden from others", access == f"root:{name} 640")
+    with unit(units / "piccolo.service"), unit(units / "cerializer.service"):
+        goals.holds("the units serve Redis, REST and loadgen", serves("of the unit"))
+
+
+def serves(value):
+    return (
+        says(f"redis-cli -p 7379 SET greeting '{value}'", "OK")
+        and says("curl -s http://127.0.0.1:8080/v1/kv/greeting", value)
+        and attempt("loadgen -p 7379 -n 100").returncode == 0
+    )
+
+
+def says(command, text):
+    return until(PATIENCE, lambda: text in attempt(command).stdout)
+
+
+def unit(path):
+    """Runs its command line with the user and the directory that systemd would give it."""
+    keys = dict(re.findall(r"^(\w+)=(.*)$", path.read_text(), re.M))
+    user = keys["User"]
+    if state := keys.get("StateDirectory"):
+        shell(f"install -d -o {user} -g {user} -m {keys['StateDirectoryMode']} /var/lib/{state}")
+    return running(f"setpriv --reuid {user} --regid {user} --init-groups {keys['ExecStart']}")
+
+
+@contextlib.contextmanager
+def running(command):
+    process = subprocess.Popen(["bash", "-c", f"exec {command}"])
+    yield
+    process.terminate()
+    goals.holds(f"ends well: {command}", process.wait(PATIENCE) == 0)
+
+
+if __name__ == "__main__":
+    {"programs": programs, "packages": packages}[sys.argv[1]](Path(sys.argv[2]))
+    goals.end()

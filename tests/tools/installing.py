@@ -1,0 +1,85 @@
+#!/usr/bin/env python3
+"""Installs Piccolo in each way of the guide, and runs it in an empty system folder. Needs root.
+
+  git     `cargo install --git` of the last commit, by the names that people type
+  crates  `cargo package`, and `cargo install` from nothing but the packed files
+  deb     Debian packages of --programs: installed, upgraded, purged and installed again
+
+Builds are not optimised, and share the crates of others in --folder.
+
+  installing.py --programs target/release [git] [crates] [deb]
+"""
+
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from system_folder import ISOLATED, PROGRAMS, ROOT
+
+CARGO_DEB = "cargo-deb@3.8.0"
+# Built soonest, and alike whatever the profiles of a manifest say.
+CHEAP = {"CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"}
+
+
+def run(*command):
+    subprocess.run(command, check=True, cwd=ROOT)
+
+
+def install(root, *what):
+    run("cargo", "install", "--quiet", "--locked", "--debug", "--root", root, *what)
+
+
+def git(work, _options):
+    install(work, "--git", ROOT.as_uri(), *PROGRAMS)
+    return "programs", work / "bin"
+
+
+def crates(work, _options):
+    # Not in the shared folder: cargo would take what it once unpacked of this version for current.
+    pack = ("cargo", "package", "--quiet", "--locked", "--allow-dirty", "--target-dir", work)
+    run(*pack, "-p", "piccolo-schema", "-p", "piccolo-client")
+    # Installing them is what verifies the rest.
+    run(*pack, "--no-verify", "--workspace", "--exclude=piccolo-tests", "--exclude=piccolo-loom")
+    unpacked = {}
+    for crate in work.glob("package/*.crate"):
+        run("tar", "--touch", "-xf", crate, "-C", work)
+        unpacked[crate.stem.rpartition("-")[0]] = work / crate.stem
+    patches = [f'--config=patch.crates-io.{name}.path="{path}"' for name, path in unpacked.items()]
+    for name in ("piccolo-engine", "piccolo-cerializer", "piccolo-loadgen"):
+        install(work, "--path", unpacked[name], *patches)
+    return "programs", work / "bin"
+
+
+def deb(work, options):
+    tools = options.folder / "tools"
+    install(tools, CARGO_DEB, "--no-default-features")
+    build = ("env", f"PATH={tools}/bin:{os.environ['PATH']}", "deploy/debian/build")
+    run(*build, options.programs, work, "--fast", "--compress-type=gzip", "--compress-system")
+    return "packages", work
+
+
+def main():
+    parts = {part.__name__: part for part in (git, crates, deb)}
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("--programs", type=os.path.abspath, default=ROOT / "target/release")
+    parser.add_argument("--folder", type=Path, default=ROOT / "target/installing")
+    parser.add_argument("parts", nargs="*", default=parts)
+    options = parser.parse_args()
+    if unknown := set(options.parts) - set(parts):
+        parser.error(f"no part is called {unknown.pop()}")
+    options.folder = options.folder.resolve()
+    os.environ.update(CHEAP, CARGO_TARGET_DIR=str(options.folder / "target"))
+    for name in options.parts:
+        began = time.monotonic()
+        with tempfile.TemporaryDirectory() as work:
+            made = parts[name](Path(work), options)
+            run(*ISOLATED, sys.executable, "tests/tools/installed.py", *made)
+        print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,162 @@
+"""The nodes of the compose file or of the manifest for Kubernetes, each in a network namespace.
+
+Arguments, variables, volumes and probes are those of the file. As under an engine, a node comes
+back with its name and its volume at another address, and a name is known only while its node runs.
+
+  pods.py PROGRAMS compose FILE | PROGRAMS kubernetes FILE
+"""
+
+import itertools
+import shlex
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from goals import Goals
+from nodes import until
+from system_folder import PATIENCE, attempt, enter, shell
+
+PASSWORD = "open-sesame"
+# That of the Containerfile.
+USER = 7379
+KEYS = [f"key-{number}" for number in range(100)]
+
+
+@dataclass
+class Pod:
+    name: str
+    # By which the others find it.
+    full_name: str
+    arguments: list
+    variables: dict
+    volume: str
+    # A command that ends well once the next pod may go.
+    probe: str
+    address: str = ""
+    process: subprocess.Popen = None
+
+    def inside(self, command):
+        variables = [f"{name}={value}" for name, value in self.variables.items()]
+        return f"nsenter --net=/run/{self.address} env {shlex.join(variables)} {command}"
+
+    def is_ready(self):
+        assert self.process.poll() is None, f"{self.name} has ended"
+        return attempt(self.inside(self.probe.format(address=self.address))).returncode == 0
+
+    def ask(self, command):
+        return shell(f"REDISCLI_AUTH={PASSWORD} redis-cli -h {self.address} -p 7379 {command}")
+
+
+def compose(documents):
+    for name, service in documents[0]["services"].items():
+        given = service["environment"].items()
+        variables = {key: PASSWORD if value.startswith("${") else value for key, value in given}
+        volume = service["volumes"][0].removeprefix(f"{name}:")
+        shell(f"install -d -o {USER} -g {USER} -m 700 /volumes/{name}")
+        probe = shlex.join(service["healthcheck"]["test"][1:])
+        yield Pod(name, name, service["command"], variables, volume, probe)
+
+
+def kubernetes(documents):
+    [nodes] = [one for one in documents if one["kind"] == "StatefulSet"]
+    template = nodes["spec"]["template"]["spec"]
+    [container] = template["containers"]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    group = template["securityContext"]["fsGroup"]
+    key = f"{mounts['secret']}/cluster.key"
+    shell(f"openssl rand -hex 16 | install -D -g {group} -m 440 /dev/stdin {key}")
+    asked = container["startupProbe"]["httpGet"]
+    probe = f"curl --fail http://{{address}}:{asked['port']}{asked['path']}"
+    for number in range(nodes["spec"]["replicas"]):
+        name = f"{nodes['metadata']['name']}-{number}"
+        variables = {
+            variable["name"]: name if "fieldRef" in variable["valueFrom"] else PASSWORD
+            for variable in container["env"]
+        }
+        shell(f"install -d -g {group} -m 2775 /volumes/{name} /volumes/{name}/lost+found")
+        full_name = f"{name}.{nodes['spec']['serviceName']}"
+        yield Pod(name, full_name, container["args"], variables, mounts["data"], probe)
+
+
+class Engine:
+    def __init__(self, pods):
+        self.pods = pods
+        self.numbers = itertools.count(2)
+        shell("ip link add pods up type bridge; ip address add 10.73.79.1/24 dev pods")
+
+    def start(self, pod):
+        number = next(self.numbers)
+        pod.address = f"10.73.79.{number}"
+        network = f"/run/{pod.address}"
+        shell(f"""
+            mkdir -p {pod.volume}; touch {network}; unshare --net={network} true
+            {pod.inside(f"ip link add eth0 type veth peer name pod{number} netns 1")}
+            ip link set pod{number} up master pods
+            {pod.inside(f"ip address add {pod.address}/24 dev eth0")}
+            {pod.inside("ip link set eth0 up")}
+            {pod.inside("ip link set lo up")}
+        """)
+        self.publish_names()
+        node = f"setpriv --reuid {USER} --regid {USER} --clear-groups piccolo"
+        script = f"""
+            mount --bind /volumes/{pod.name} {pod.volume}
+            mount --bind /run/{pod.name}.hosts /etc/hosts
+            exec {pod.inside(node)} {shlex.join(pod.arguments)} 2>>/tmp/{pod.name}.log
+        """
+        pod.process = subprocess.Popen(["unshare", "--mount", "bash", "-ec", script])
+
+    def replace(self, pods):
+        for pod in pods:
+            pod.process.terminate()
+        for pod in pods:
+            assert pod.process.wait(PATIENCE) == 0, f"{pod.name} did not end well"
+            shell(pod.inside("ip link delete eth0"))
+            pod.address = ""
+        self.bring_up(pods)
+
+    def bring_up(self, pods):
+        for pod in pods:
+            self.start(pod)
+        for pod in pods:
+            assert until(PATIENCE, pod.is_ready), f"{pod.name} does not get ready"
+
+    def publish_names(self):
+        running = [pod for pod in self.pods if pod.address]
+        shared = "".join(f"{pod.address} {pod.full_name}\n" for pod in running)
+        for pod in running:
+            Path(f"/run/{pod.name}.hosts").write_text(f"{pod.address} {pod.name}\n{shared}")
+
+
+def play(pods):
+    def have_keys():
+        return all(pod.ask(f"MGET {' '.join(KEYS)}").split() == KEYS for pod in pods)
+
+    goals, engine = Goals(), Engine(pods)
+    engine.bring_up(pods)
+    pods[0].ask("MSET " + " ".join(f"{key} {key}" for key in KEYS))
+    goals.holds(f"{len(pods)} nodes make one cluster", have_keys())
+    for pod in reversed(pods):
+        engine.replace([pod])
+        goals.holds(f"{pod.name} is replaced, and all serve every key", have_keys())
+    engine.replace(pods)
+    goals.holds("all are replaced at once, and serve every key", have_keys())
+    status = pods[0].inside("piccolo status --check")
+    goals.holds("piccolo status says OK", until(PATIENCE, lambda: not attempt(status).returncode))
+    goals.end()
+
+
+def main():
+    programs, kind, file = sys.argv[1:]
+    documents = list(yaml.safe_load_all(Path(file).read_text()))
+    enter({"/usr/local/bin": programs})
+    try:
+        play(list({"compose": compose, "kubernetes": kubernetes}[kind](documents)))
+    except AssertionError as fault:
+        sys.exit(f"{attempt('tail -n 20 /tmp/*.log').stdout}\n{fault}")
+
+
+if __name__ == "__main__":
+    main()

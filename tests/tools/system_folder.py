@@ -1,0 +1,60 @@
+"""A system to install into: this machine's /usr, which stays as it is, and else empty folders."""
+
+import os
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PROGRAMS = ("piccolo", "cerializer", "loadgen")
+# Before a command: its mounts, ports and processes are its own, and end with it.
+ISOLATED = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
+PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+# Seconds that anything may take, unoptimised and on a busy machine.
+PATIENCE = 120
+
+LAYOUT = """
+mkdir -p usr etc/systemd/system var/lib/dpkg var/log run proc sys dev tmp .written .work
+mount -t overlay overlay -o lowerdir=/usr,upperdir=.written,workdir=.work usr
+mount -t tmpfs -o mode=755 tmpfs usr/local
+mkdir usr/local/bin
+mount -t proc proc proc
+mount --rbind /dev dev
+ln -s usr/bin usr/sbin usr/lib usr/lib64 .
+echo root:x:0:0::/:/bin/sh >etc/passwd
+echo root:x:0: >etc/group
+echo 127.0.0.1 localhost >etc/hosts
+ip link set lo up
+"""
+
+
+def is_isolated():
+    return os.getpid() == 1
+
+
+def enter(shown):
+    """Makes it the root of this process. `shown`: places in it, and folders to be read there."""
+    assert is_isolated(), f"run this behind: {' '.join(ISOLATED)}"
+    os.environ.clear()
+    os.environ["PATH"] = PATH
+    os.umask(0o022)
+    shell("mount -t tmpfs -o mode=755 tmpfs /run")
+    os.chdir("/run")
+    shell(LAYOUT)
+    for place, folder in shown.items():
+        os.makedirs(f".{place}", exist_ok=True)
+        subprocess.run(["mount", "--bind", "-o", "ro", folder, f".{place}"], check=True)
+    os.chroot(".")
+    os.chdir("/")
+
+
+def attempt(script):
+    """How it ended, with both of its outputs as one."""
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "stdin": subprocess.DEVNULL}
+    return subprocess.run(["bash", "-ec", script], text=True, timeout=PATIENCE, **pipes)
+
+
+def shell(script):
+    """What it says; it has to end well."""
+    done = attempt(script)
+    assert done.returncode == 0, f"{script}\n{done.stdout}"
+    return done.stdout.strip()
