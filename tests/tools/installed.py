@@ -34,7 +34,7 @@ def packages(folder):
     for package in folder.glob("*.deb"):
         needed = shell(f"dpkg-deb --field '{package}' Depends")
         goals.holds(f"{package.name} depends on {needed}", "libc6 (>=" in needed)
-    enter({"/packages": folder})
+    enter({"/packages": folder, "/etc/groff": "/etc/groff"})
     shell(INSTALL)
     owner = shell("stat -c '%U %a' /var/lib/piccolo")
     goals.holds("the data directory is the node's alone", owner == "piccolo 700")
@@ -45,6 +45,9 @@ def packages(folder):
 
     shell(f"echo 'shards = 2' >>/etc/piccolo.toml; {INSTALL}")
     goals.holds("an upgrade keeps the settings", "shards = 2" in shell("cat /etc/piccolo.toml"))
+    shell(f"dpkg --remove piccolo; {INSTALL}")
+    goals.holds("so does a removal", "shards = 2" in shell("cat /etc/piccolo.toml"))
+    goals.holds("no unit is left masked", not any(Path("/etc/systemd/system").iterdir()))
     shell(f"dpkg --purge {' '.join(PROGRAMS)}")
     left = [path for path in ("/usr/bin/piccolo", "/etc/piccolo.toml") if Path(path).exists()]
     goals.holds("purging takes program and settings away", not left)
