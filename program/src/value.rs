@@ -1,7 +1,7 @@
 //! Values of settings as they are written: numbers, addresses and levels that are refused with an
 //! example of what is taken.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
 use log::LevelFilter;
@@ -48,14 +48,15 @@ pub fn whole<T: FromStr>(
     }
 }
 
-/// Reads addresses to listen on, or to tell others; the example has this port.
+/// Reads addresses to listen on; the example has this port. A name is looked up, and IPv4 goes
+/// first, so that `localhost` is where clients of 127.0.0.1 look.
 pub fn address(
     port: u16,
 ) -> impl Fn(&str) -> Result<SocketAddr, String> + Clone + Send + Sync + 'static {
     move |text| {
-        text.parse().map_err(|_| {
-            format!("write IP:PORT, such as 127.0.0.1:{port}; names are not looked up here")
-        })
+        let wrong = |why| format!("write HOST:PORT, such as 127.0.0.1:{port} ({why})");
+        let found = text.to_socket_addrs().map_err(|error| wrong(error.to_string()))?;
+        found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| wrong("it has no address".into()))
     }
 }
 

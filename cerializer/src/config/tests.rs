@@ -21,6 +21,11 @@ fn refusal(line: &str) -> String {
 }
 
 #[test]
+fn a_host_name_is_an_address() {
+    assert_eq!(config("--listen localhost:8081").listen.to_string(), "127.0.0.1:8081");
+}
+
+#[test]
 fn defaults_listen_on_this_machine_only() {
     let config = config("");
     assert_eq!(config.listen.to_string(), "127.0.0.1:8080");
@@ -82,7 +87,7 @@ fn a_password_is_whatever_a_node_takes() {
 fn a_value_that_is_none_is_refused_with_an_example() {
     let command = || Flags::command().no_binary_name(true).mut_args(|flag| flag.env(None::<&str>));
     for (flag, value, example) in [
-        ("--listen", "localhost:8080", "such as 127.0.0.1:8080"),
+        ("--listen", "localhost", "such as 127.0.0.1:8080"),
         ("--listen", "8080", "such as 127.0.0.1:8080"),
         ("--drain", "30s", "seconds, such as 30"),
         ("--log-level", "loud", "such as info"),
