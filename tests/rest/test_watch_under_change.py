@@ -16,7 +16,7 @@ import pytest
 
 import nodes
 from events import watching
-from gateway import PATIENCE, PICCOLO, Gateway, cluster
+from gateway import IS_FULL, PATIENCE, PICCOLO, Gateway, cluster
 from resp import Refused, encode
 
 RATE_MIN = int(os.environ.get("PICCOLO_WATCH_RATE", 0))
@@ -68,6 +68,8 @@ class Mirror:
 
 @pytest.mark.parametrize("copies", [3, 1], ids=["three_copies", "one_copy"])
 def test_each_change_comes_once_through_a_join_a_leave_and_a_crash(copies):
+    if copies == 1 and not IS_FULL:
+        pytest.skip("in the full set")
     mirror, stop = Mirror(), threading.Event()
 
     def wait(condition):
