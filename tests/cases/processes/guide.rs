@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_schema::ids::{NodeId, Slot};
+
 use crate::dev::its_ports;
 use crate::harness::process::{MARK, folder, piccolo, run_well};
 use crate::harness::{Admin, Process, until};
@@ -125,4 +128,22 @@ fn the_file_of_the_guide_is_read() {
     for wanted in ["name = \"anna\"", "max-memory = \"4g\"", "expect = 3"] {
         assert!(said.contains(wanted), "{said}");
     }
+}
+
+#[test]
+fn the_rule_for_memory_is_what_the_ring_gives_each_while_one_node_is_missing() {
+    let percent = |nodes: usize| {
+        let candidate = |at: usize| Candidate {
+            name: format!("db{at}"),
+            id: NodeId(at as u128),
+            zone: String::new(),
+            weight: 1,
+        };
+        let others: Vec<_> = (1..nodes).map(candidate).collect();
+        let copies = Placement::new(&others, 3).owners(Slot::default()).len();
+        format!("{} %", (100 * copies).div_ceil(others.len()))
+    };
+    assert_eq!(percent(3), percent(4));
+    let row = [4, 5, 7, 10].map(percent).join(" | ");
+    assert!(include_str!("../../../docs/guide/operating.md").contains(&row), "{row}");
 }
