@@ -141,7 +141,7 @@ impl Maintenance {
                 self.elections.lost_sight(slots, around, place, *node);
             }
         }
-        self.census.take(slots, around, &self.roll_calls.stranded, self.moves.under_way() > 0);
+        self.take_census(slots, around);
         self.roll_calls.look(slots, around, &mut self.losses);
         self.digests.state(slots, around);
         (self.elections.goes_on, self.expiry.goes_on) = (true, true);
@@ -155,7 +155,7 @@ impl Maintenance {
             self.elections.hold(slots, around);
         }
         if now >= self.census.deadline() {
-            self.census.take(slots, around, &self.roll_calls.stranded, self.moves.under_way() > 0);
+            self.take_census(slots, around);
         }
         if self.expiry.goes_on {
             self.expiry.sweep(slots, around);
@@ -172,6 +172,10 @@ impl Maintenance {
         if now >= self.reclaim.due {
             self.reclaim.step(slots, &around.context);
         }
+    }
+
+    fn take_census(&mut self, slots: &Slots, around: &Around) {
+        self.census.take(slots, around, &self.roll_calls.stranded, self.moves.under_way() > 0);
     }
 
     /// Says again what may have been lost, and lets go of what cannot go on.

@@ -107,11 +107,11 @@ impl RollCalls {
         if roll.calls == Calls::UntilRouted && leader.is_some() {
             return false;
         }
-        let is_complete = self.present.len() == roll.others.len();
+        let reaches_all = self.present.len() == roll.others.len();
         let is_led = self.present.contains(&leader);
         match holding(slots, slot).place {
-            Place::Shelf => is_complete || !is_led,
-            _ if !is_complete => false,
+            Place::Shelf => reaches_all || !is_led,
+            _ if !reaches_all => false,
             Place::Nowhere => {
                 let yields =
                     |node: &NodeId| lot(slot, *node) < lot(slot, me) || roll.unaware.contains(node);
