@@ -32,7 +32,7 @@ fn inputs(op: &str, pipeline: u64, turns: u64) -> Vec<Vec<u8>> {
 }
 
 fn main() {
-    let mut node = Driven::new();
+    let mut node = Driven::new(None);
     for input in inputs("SET", 100, KEYS / 100) {
         node.turn(&input);
     }

@@ -18,9 +18,12 @@ import tempfile
 BARS = {("get", 1): 2500, ("get", 16): 1220, ("set", 1): 2670, ("set", 16): 1380}
 SLACK = 1.05
 TURNS = 4000
+# Instructions that a data directory adds at most: to a GET, and to a turn however many it has.
+DISK_BARS = {"a GET": 10, "a turn": 150}
 
 
-def counts(program, cases):
+
+def counts(command, cases):
     """Instructions in the turns of each case: callgrind begins another file after each."""
     words = [str(word) for case in cases for word in case]
     with tempfile.TemporaryDirectory() as folder:
@@ -29,22 +32,37 @@ def counts(program, cases):
             ["valgrind", "--tool=callgrind", f"--callgrind-out-file={out}",
              # Two patterns for one function: of two options with the same one, callgrind takes one.
              "--toggle-collect=*take_turns*", "--dump-after=shard_count::take_turns",
-             program, str(TURNS), *words],
+             *command, str(TURNS), *words],
             capture_output=True, check=True, timeout=600)
         for number in range(1, len(cases) + 1):
             with open(f"{out}.{number}") as dump:
                 yield int(re.search(r"^(?:summary|totals): (\d+)", dump.read(), re.M)[1])
 
 
+def added_by_disk(program, plain):
+    """Turns of one GET and of 16 tell what is the command's, and what the turn's."""
+    cases = [("get", 1), ("get", 16)]
+    with_disk = zip(cases, counts([program, "disk"], cases), strict=True)
+    one, sixteen = ((count - plain[case]) / TURNS for case, count in with_disk)
+    each = (sixteen - one) / 15
+    return {"a GET": each, "a turn": one - each}
+
+
+def exceeds(what, count, bar, slack):
+    over = count > bar * slack
+    print(f"{what}: {count:.0f} instructions, bar {bar}{' EXCEEDED' if over else ''}")
+    return over
+
+
 def main():
-    failed = False
-    for (op, pipeline), count in zip(BARS, counts(sys.argv[1], BARS), strict=True):
+    program, failed = sys.argv[1], False
+    plain = dict(zip(BARS, counts([program], BARS), strict=True))
+    for (op, pipeline), count in plain.items():
         assert count > 0, "callgrind knows the turns by another name"
-        bar, each = BARS[op, pipeline], count / (TURNS * pipeline)
-        over = each > bar * SLACK
-        failed |= over
-        print(f"{op} pipeline {pipeline}: {each:.0f} instructions a command,"
-              f" bar {bar}{' EXCEEDED' if over else ''}")
+        each = count / (TURNS * pipeline)
+        failed |= exceeds(f"{op} at pipeline {pipeline}", each, BARS[op, pipeline], SLACK)
+    for what, count in added_by_disk(program, plain).items():
+        failed |= exceeds(f"a disk adds to {what}", count, DISK_BARS[what], slack=1)
     sys.exit(1 if failed else 0)
 
 

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
+use piccolo_engine::disk::{DiskNews, DiskSettings, SyncPolicy};
 use piccolo_engine::shard::{Control, Door, Shard, ShardConfig, StreamKey};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
@@ -17,10 +18,14 @@ pub(crate) struct Driven {
 }
 
 impl Driven {
-    /// One that leads every slot and holds nothing.
-    pub(crate) fn new() -> Self {
-        let mut shard = Shard::new(ShardConfig::alone(NodeId(1)), now(0));
-        shard.control(Control::Enter { cluster: ClusterId(7), create: true });
+    /// One that leads every slot and holds nothing. Its disk, if any, takes each block at once.
+    pub(crate) fn new(disk: Option<SyncPolicy>) -> Self {
+        let (mut shard, cluster) =
+            (Shard::new(ShardConfig::alone(NodeId(1)), now(0)), ClusterId(7));
+        if let Some(sync) = disk {
+            shard.keep_on_disk(&DiskSettings { path: "data".into(), sync }, cluster, usize::MAX);
+        }
+        shard.control(Control::Enter { cluster, create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
         Self { shard, client, microseconds: 0 }
     }
@@ -31,6 +36,9 @@ impl Driven {
         self.shard.set_now(now(self.microseconds));
         self.shard.received(self.client, input);
         self.shard.turn();
+        while let Some(block) = self.shard.take_block(false) {
+            self.shard.hear_disk(DiskNews::has_synced(&block));
+        }
         while let Some(key) = self.shard.dirty() {
             let bytes = self.shard.output(key).len();
             assert!(bytes > 0, "every command is answered at once");

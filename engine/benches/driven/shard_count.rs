@@ -1,8 +1,8 @@
 //! A sans-IO shard from bytes in to bytes out, for counting instructions.
 //!
-//! `shard_count TURNS [get|set PIPELINE]...`: fills a shard with keys, then takes that many turns
-//! of each pipeline, one after the other. Everything is fixed, the seed of the hash too, so that
-//! callgrind counts the same every time. It counts what is inside of [`take_turns`], and
+//! `shard_count [disk] TURNS [get|set PIPELINE]...`: fills a shard with keys, then takes that many
+//! turns of each pipeline, one after the other. Everything is fixed, the seed of the hash too, so
+//! that callgrind counts the same every time. It counts what is inside of [`take_turns`], and
 //! `tests/tools/instructions.py` holds that against the bar.
 
 #[path = "mod.rs"]
@@ -10,6 +10,8 @@ mod driven;
 
 use driven::{Driven, write_command};
 use piccolo_engine::allocator::Allocator;
+use piccolo_engine::disk::SyncPolicy;
+use piccolo_schema::ids::Slot;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -18,14 +20,18 @@ static ALLOCATOR: Allocator = Allocator;
 const KEYS: u64 = 50_000;
 
 fn main() {
-    const USAGE: &str = "usage: shard_count TURNS [get|set PIPELINE]...";
-    let args: Vec<String> = std::env::args().skip(1).collect();
+    const USAGE: &str = "usage: shard_count [disk] TURNS [get|set PIPELINE]...";
+    let mut args = std::env::args().skip(1).peekable();
+    let disk = args.next_if_eq("disk").map(|_| SyncPolicy::EverySecond);
+    let args: Vec<String> = args.collect();
     let (turns, cases) = args.split_first().expect(USAGE);
     let turns: u64 = turns.parse().expect(USAGE);
-    let mut node = Driven::new();
+    let mut node = Driven::new(disk);
     for input in inputs("SET", 100, KEYS / 100) {
         node.turn(&input);
     }
+    // What the start has left to do takes a turn for each slot, and is no command's cost.
+    Slot::all().for_each(|_| node.turn(b"PING\r\n"));
     for case in cases.chunks(2) {
         let [op, pipeline] = case else { panic!("{USAGE}") };
         let inputs = inputs(&op.to_uppercase(), pipeline.parse().expect(USAGE), turns);

@@ -60,6 +60,13 @@ pub struct DiskNews {
     pub(crate) trouble: Option<DiskTrouble>,
 }
 
+impl DiskNews {
+    /// Those of a sound disk that has all up to this block, and has never asked for images.
+    pub fn has_synced(block: &Block) -> Self {
+        Self { synced: block.ticket, ..Self::default() }
+    }
+}
+
 /// Why writes are refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DiskTrouble {
