@@ -250,6 +250,10 @@ impl Journal {
         is_behind && matches!(self.trouble(), None | Some(DiskTrouble::Full))
     }
 
+    pub(crate) fn unsynced_bytes(&self) -> usize {
+        self.unsynced_bytes
+    }
+
     /// Whether more is not on disk than may be.
     #[inline]
     pub(crate) fn is_overfull(&self) -> bool {

@@ -36,6 +36,8 @@ pub(crate) struct JournalGauges {
     pub(crate) state: Gauge,
     /// Age of the oldest that is not on disk.
     pub(crate) lag_micros: Gauge,
+    /// The most bytes that were not on disk of late: their memory goes back to the system slowly.
+    pub(crate) backlog_bytes: Gauge,
     /// The time up to which all are, in milliseconds of the wall clock.
     pub(crate) saved_until: Gauge,
     /// 1 while writes wait for the disk, and how often they began to.

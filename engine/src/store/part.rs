@@ -366,7 +366,7 @@ impl Part {
         }
     }
 
-    fn handles(&self) -> impl Iterator<Item = &Handle> {
+    pub(super) fn handles(&self) -> impl Iterator<Item = &Handle> {
         self.buckets.iter().flatten()
     }
 }

@@ -266,6 +266,13 @@ impl Handle {
         prefetch_line(self.start().wrapping_add(64));
     }
 
+    /// The same with one line more: an entry of 100 bytes and its key lies in three.
+    #[inline]
+    pub(super) fn prefetch_for_copy(&self) {
+        self.prefetch();
+        prefetch_line(self.start().wrapping_add(128));
+    }
+
     /// Puts another value in place of the one held.
     #[cold]
     fn hold(&mut self, value: Stored) {

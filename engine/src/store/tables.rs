@@ -129,6 +129,12 @@ impl Tables {
             Record::Put(entry).write_in(database, to);
             to.len() < bytes_aim
         };
+        if from == 0 && self.bytes() <= bytes_aim {
+            for (database, table) in self.iter() {
+                table.visit_all(|entry| _ = write(database, entry));
+            }
+            return None;
+        }
         if self.closed.is_none() {
             return self.open.walk(hasher, from, |_, entry| write(self.database, entry));
         }

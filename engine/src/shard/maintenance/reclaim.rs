@@ -84,8 +84,7 @@ impl Reclaim {
     #[cold]
     pub(crate) fn look(&mut self, context: &Context) {
         let resident = resident_bytes(context);
-        let held = |shared: &Shared| shared.bytes.get() + shared.clients_bytes.get();
-        self.step_bytes = step_bytes(context.shared.iter().map(held).sum(), resident);
+        self.step_bytes = step_bytes(context.shared.iter().map(held_bytes).sum(), resident);
         let grows = resident > self.resident_then + self.resident_then / IDLE_SHARE;
         let rests = context.now.moment < self.rests_until && !grows;
         if self.due == Moment::NEVER && self.step_bytes > 0 && !rests {
@@ -130,6 +129,11 @@ fn step_bytes(held: u64, resident: u64) -> usize {
     shares.saturating_mul(STEP_BYTES).min(STEP_BYTES_MAX)
 }
 
+/// Bytes of a shard that no moving of entries gives back. Blocks of the log grow by doubling.
+fn held_bytes(shared: &Shared) -> u64 {
+    shared.bytes.get() + shared.clients_bytes.get() + 2 * shared.journal.backlog_bytes.get()
+}
+
 /// Bytes that the process takes, as far as it is known.
 fn resident_bytes(context: &Context) -> u64 {
     context.published().pulse().process.resident_bytes.get()
@@ -165,6 +169,9 @@ mod tests {
         }
         wait(&mut shard, 0);
         assert!(!wait(&mut shard, PROGRAM_BYTES + 5_000_000), "it holds as much");
+        shard.around.context.published().journal.backlog_bytes.set(1_000_000);
+        assert!(!wait(&mut shard, PROGRAM_BYTES + 7_000_000), "the rest waits for the disk");
+        shard.around.context.published().journal.backlog_bytes.set(0);
         assert!(wait(&mut shard, PROGRAM_BYTES + 7_000_000), "a million bytes are idle");
         assert!(shard.deadline() <= shard.around.context.now.moment + STEP);
         let steps = (0..10_000).take_while(|_| wait(&mut shard, PROGRAM_BYTES + 7_000_000)).count();

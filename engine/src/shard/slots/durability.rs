@@ -22,6 +22,9 @@ use crate::shard::mesh::work::Work;
 use crate::shard::peers::Peers;
 use crate::store::record::{self, Record};
 
+/// Part of the greatest backlog that is forgotten at each look: half of it in some four seconds.
+const BACKLOG_FADES: u64 = 128;
+
 /// Commands that write nothing but that keys are gone.
 const DELETIONS: [&str; 10] = [
     "del",
@@ -173,6 +176,8 @@ impl Durability {
             (self.journal.is_behind() || self.journal.has_lapses()).then_some(DiskTrouble::Late);
         gauges.state.set(self.journal.trouble().or(late).map_or(0, DiskTrouble::state));
         gauges.lag_micros.set(self.journal.lag().as_micros() as u64);
+        let remembered = gauges.backlog_bytes.get() / BACKLOG_FADES * (BACKLOG_FADES - 1);
+        gauges.backlog_bytes.set(remembered.max(self.journal.unsynced_bytes() as u64));
         gauges.saved_until.set(self.journal.saved_until().0);
     }
 }

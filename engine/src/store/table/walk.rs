@@ -1,6 +1,7 @@
 //! Walks over the entries of a table in the order of their hash: for scans and snapshots.
 
 use super::SlotTable;
+use crate::store::raw::Handle;
 use crate::store::{Entry, KeyHasher};
 
 /// Top bits of a hash by which a walk in steps tells entries apart, so that its place fits into a
@@ -36,6 +37,16 @@ impl SlotTable {
         visit: impl FnMut(u64, Entry<'_>) -> bool,
     ) -> Option<u64> {
         self.walk_by(WALK_MASK, hasher, from, visit)
+    }
+
+    /// Visits all entries in no order, which spares hashing and sorting them. For a table that fits
+    /// into the processor's cache.
+    pub(crate) fn visit_all(&self, mut visit: impl FnMut(Entry<'_>)) {
+        for at in std::iter::successors(Some(0), |at| self.parts.bounds(*at).1) {
+            let part = self.parts.part(at);
+            part.handles().for_each(Handle::prefetch_for_copy);
+            part.handles().map(Handle::entry).for_each(&mut visit);
+        }
     }
 
     fn walk_by(
