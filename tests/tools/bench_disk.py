@@ -7,7 +7,8 @@ images  The same at pipeline 16 in short rounds: those amid a rewrite apart from
 load    Seconds until so many keys (--keys) of 116 bytes are read back by two shards, beside
         redis-server with its rewritten file; and memory while loading and while rewriting.
 stuck   What a GET waits at most, but for one in a thousand, beside writes and a disk that stands
-        still for 3 s. Root only: it freezes a file system of its own.
+        still for 3 s; and with the second after, in which the writes that waited catch up. Root
+        only: it freezes a file system of its own.
 
   bench_disk.py --piccolo target/release/piccolo --loadgen target/release/loadgen [WHAT ...]
 """
@@ -168,14 +169,18 @@ def stuck(args, goals, stack, folder):
     quietly(["mount", "-o", "loop", image, disk])
     stack.callback(quietly, ["umount", disk])
     servers = [node(args, stack, 1, disk), node(args, stack, 1)]
-    rounds = [[wait_of_get(args, server, disk) for server in servers] for _ in range(args.rounds)]
-    frozen, plain = (statistics.median(waits) for waits in zip(*rounds, strict=True))
-    print(f"p99.9 of GET: {frozen:.0f} us beside the disk, {plain:.0f} without one")
+    for when, after in (("while it stands still", 0), ("with the second after", 1)):
+        rounds = [
+            [wait_of_get(args, server, disk, after) for server in servers]
+            for _ in range(args.rounds)
+        ]
+        frozen, plain = (statistics.median(waits) for waits in zip(*rounds, strict=True))
+        print(f"p99.9 of GET {when}: {frozen:.0f} us beside the disk, {plain:.0f} without one")
     goals.holds("writes have waited", b"aof_delayed_fsync:0" not in call(servers[0], "INFO"))
 
 
-def wait_of_get(args, server, disk):
-    flags = ["--rate", "5k", "--duration", f"{STILL_SECONDS + 1}s", "--format", "json"]
+def wait_of_get(args, server, disk, seconds_after):
+    flags = ["--rate", "5k", "--duration", f"{STILL_SECONDS + seconds_after}s", "--format", "json"]
     sets, gets = (
         subprocess.Popen(
             loadgen(args, "run", server, "--ratio", ratio, *flags), stdout=subprocess.PIPE
@@ -185,6 +190,8 @@ def wait_of_get(args, server, disk):
     quietly(["fsfreeze", "--freeze", disk])
     try:
         time.sleep(STILL_SECONDS)
+        if not seconds_after:
+            gets.wait()
     finally:
         quietly(["fsfreeze", "--unfreeze", disk])
     sets.communicate()

@@ -1,9 +1,8 @@
 """Servers that a bench starts on loopback: their ports, and the processor time they take."""
 
-import os
+import ctypes
 import socket
-
-TICK = os.sysconf("SC_CLK_TCK")
+import time
 
 
 def free_ports(count):
@@ -17,9 +16,12 @@ def free_ports(count):
 
 def cpu_s(processes):
     """Seconds of CPU that these processes have used, user and system, all threads."""
-    total = 0
-    for process in processes:
-        with open(f"/proc/{process.pid}/stat") as file:
-            fields = file.read().rsplit(")", 1)[1].split()
-        total += (int(fields[11]) + int(fields[12])) / TICK
-    return total
+    return sum(time.clock_gettime(cpu_clock(process)) for process in processes)
+
+
+def cpu_clock(process):
+    """Exact, whereas /proc counts in steps of 10 ms."""
+    clock = ctypes.c_int()
+    if ctypes.CDLL(None).clock_getcpuclockid(process.pid, ctypes.byref(clock)):
+        raise ProcessLookupError(process.pid)
+    return clock.value
