@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::harness::process::{folder, piccolo, run, run_well};
+use crate::harness::process::{folder, piccolo, run, run_well, unpacked};
 use crate::harness::{Client, Node, Reply, until};
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -196,9 +196,7 @@ fn a_small_disk_is_written_over_many_times_and_refuses_only_while_it_is_full() {
 /// every later version has to open it whole.
 #[test]
 fn a_directory_of_the_first_format_opens_whole() {
-    let case = folder("disk-format-1");
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/format-1.tar.gz");
-    run_well(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(&case));
+    let case = unpacked("format-1");
     let mut node = node_on(&case.join("data"), "everysec");
     let entry = |value: String, end| [Reply::bulk(value.as_bytes()), Reply::Integer(end)];
     let numbered = (1..300).map(|number| {

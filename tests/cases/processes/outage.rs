@@ -2,10 +2,11 @@
 //! with the command lines that they had.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::harness::process::{folder, piccolo, run, run_well, show};
+use crate::harness::process::{folder, piccolo, run, run_well, show, unpacked};
 use crate::harness::wait::pass;
 use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
 
@@ -15,9 +16,8 @@ const COUNTERS: [&str; 8] = ["k", "k1", "k2", "k3", "k4", "k5", "k6", "k7"];
 /// Keys that are written once, most of them each in a slot of its own.
 const BALLAST: usize = 2000;
 
-/// Nodes whose command lines differ in name, ports and directory, with the ballast on their disks.
-fn on_disks(names: &[&str], sync: &str) -> Cluster {
-    let folder = folder("outage");
+/// Nodes whose command lines differ in name, ports and directory, once all have their slots.
+fn started(names: &[&str], sync: &str, folder: PathBuf) -> Cluster {
     let nodes: Vec<Node> = names.iter().map(|name| Node::new(name, &folder)).collect();
     let seeds: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();
     let (seeds, expect) = (seeds.join(","), names.len().to_string());
@@ -35,6 +35,12 @@ fn on_disks(names: &[&str], sync: &str) -> Cluster {
     let mut cluster = Cluster { nodes: nodes.collect(), folder };
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.settle();
+    cluster
+}
+
+/// Such nodes with the ballast on their disks.
+fn on_disks(names: &[&str], sync: &str) -> Cluster {
+    let cluster = started(names, sync, folder("outage"));
     let pairs = (0..2 * BALLAST).map(|at| (at / 2).to_string());
     let words: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();
     assert_eq!(cluster.nodes[0].connect().call(&words), Reply::ok());
@@ -180,4 +186,17 @@ fn a_machine_that_stays_away_is_waited_for_until_it_is_given_up() {
     cluster.nodes[2].start();
     cluster.nodes[2].wait_ready();
     assert_eq!(served(&cluster.nodes[2]).call(&["GET", "later"]), Reply::bulk(b"1"));
+}
+
+/// Two nodes wrote them, and were killed. They never change: every later version has to open them
+/// whole.
+#[test]
+fn directories_of_the_second_format_open_whole() {
+    let cluster = started(&["n0", "n1"], "everysec", unpacked("format-2"));
+    let mut client = served(&cluster.nodes[0]);
+    for database in ["1", "15", "16", "31"] {
+        assert_eq!(client.call(&["SELECT", database]), Reply::ok());
+        assert_eq!(client.call(&["GET", "database"]), Reply::bulk(database.as_bytes()));
+        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(1));
+    }
 }

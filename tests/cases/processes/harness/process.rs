@@ -226,3 +226,11 @@ fn a_process_is_signalled_and_waited_for() {
     process.signal("TERM");
     assert!(!process.wait(Duration::from_secs(5)).success());
 }
+
+/// A [`folder`] with what an archive of `tests/data` holds.
+pub(crate) fn unpacked(name: &str) -> PathBuf {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/{name}.tar.gz"));
+    let case = folder(name);
+    run_well(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(&case));
+    case
+}
