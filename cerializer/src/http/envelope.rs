@@ -50,7 +50,11 @@ pub fn write(key: &[u8], value: &[u8], facts: &Facts<'_>) -> Vec<u8> {
 
 /// Adds an envelope without its braces.
 pub fn append_fields(key: &[u8], value: &[u8], facts: &Facts<'_>, to: &mut Vec<u8>) {
-    field(r#""key":"#, &Text::of(key), to);
+    text_field(r#""key":"#, key, to);
+    if is_verbatim(value) {
+        verbatim_field(r#","value":"#, value, to);
+        return append_facts("utf-8", facts, to);
+    }
     let value = Text::of(value);
     let (value, encoding) = match &value {
         Text::Plain(text) => (*text, "utf-8"),
@@ -63,7 +67,7 @@ pub fn append_fields(key: &[u8], value: &[u8], facts: &Facts<'_>, to: &mut Vec<u
 /// What stands before and behind the base64 of a value, in the line of its envelope.
 pub fn around_base64(key: &[u8], facts: &Facts<'_>) -> (Vec<u8>, Vec<u8>) {
     let (mut before, mut behind) = (Vec::new(), vec![b'"']);
-    field(r#"{"key":"#, &Text::of(key), &mut before);
+    text_field(r#"{"key":"#, key, &mut before);
     before.extend_from_slice(br#","value":""#);
     append_facts("base64", facts, &mut behind);
     behind.extend_from_slice(b"}\n");
@@ -71,7 +75,7 @@ pub fn around_base64(key: &[u8], facts: &Facts<'_>) -> (Vec<u8>, Vec<u8>) {
 }
 
 fn append_facts(encoding: &str, facts: &Facts<'_>, to: &mut Vec<u8>) {
-    field(r#","encoding":"#, &encoding, to);
+    verbatim_field(r#","encoding":"#, encoding.as_bytes(), to);
     to.extend_from_slice(br#","version":"#);
     to.extend_from_slice(&tag::quoted(facts.version));
     field(r#","ttl_ms":"#, &facts.ttl_ms, to);
@@ -80,16 +84,40 @@ fn append_facts(encoding: &str, facts: &Facts<'_>, to: &mut Vec<u8>) {
     }
     let (kind, encoding) = meta::split(facts.meta);
     if !kind.is_empty() {
-        field(r#","content_type":"#, &Text::of(kind), to);
+        text_field(r#","content_type":"#, kind, to);
     }
     if let Some(encoding) = encoding {
-        field(r#","content_encoding":"#, &Text::of(encoding), to);
+        text_field(r#","content_encoding":"#, encoding, to);
     }
 }
 
 fn field(lead: &str, value: &impl Serialize, to: &mut Vec<u8>) {
     to.extend_from_slice(lead.as_bytes());
     append(value, to);
+}
+
+#[inline]
+fn text_field(lead: &str, bytes: &[u8], to: &mut Vec<u8>) {
+    if is_verbatim(bytes) {
+        verbatim_field(lead, bytes, to);
+    } else {
+        field(lead, &Text::of(bytes), to);
+    }
+}
+
+#[inline]
+fn verbatim_field(lead: &str, bytes: &[u8], to: &mut Vec<u8>) {
+    to.extend_from_slice(lead.as_bytes());
+    to.push(b'"');
+    to.extend_from_slice(bytes);
+    to.push(b'"');
+}
+
+/// Whether it is ASCII that needs no escape. It never stops early, so that the compiler looks at
+/// many bytes at once.
+fn is_verbatim(bytes: &[u8]) -> bool {
+    let is_plain = |byte: u8| (0x20..0x80).contains(&byte) & (byte != b'"') & (byte != b'\\');
+    bytes.iter().fold(true, |all, byte| all & is_plain(*byte))
 }
 
 /// Bytes that [`write()`] makes of a key, a value and its metadata at most.
@@ -100,6 +128,9 @@ pub fn bytes_max(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
 
 /// Bytes of a string of JSON, or of base64 if it is no text.
 fn text_bytes(bytes: &[u8]) -> usize {
+    if is_verbatim(bytes) {
+        return bytes.len();
+    }
     if std::str::from_utf8(bytes).is_err() {
         return bytes.len().div_ceil(3) * 4;
     }
@@ -152,6 +183,15 @@ mod tests {
             "{\"key\":{\"base64\":\"/w==\"},\"value\":\"//4=\",\"encoding\":\"base64\",\
              \"version\":\"00000000000000ff\",\"ttl_ms\":null}\n"
         );
+    }
+
+    #[test]
+    fn each_byte_amid_text_is_written_as_serde_writes_it() {
+        for bytes in (0..=u8::MAX).map(|byte| [b'a', byte, b'z']) {
+            let mut ours = Vec::new();
+            text_field("", &bytes, &mut ours);
+            assert_eq!(ours, serde_json::to_vec(&Text::of(&bytes)).unwrap());
+        }
     }
 
     #[test]

@@ -11,7 +11,6 @@ use serde::{Deserialize, Deserializer};
 use super::base64;
 use super::problem::{Kind, Problem};
 
-/// What editors on Windows put in front of UTF-8.
 /// What some programs begin a file of UTF-8 with.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
