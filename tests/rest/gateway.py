@@ -11,7 +11,7 @@ import subprocess
 import nodes
 from servers import free_ports
 
-ROOT = pathlib.Path(__file__).parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 PICCOLO = os.environ.get("PICCOLO_BIN", ROOT / "target/release/piccolo")
 CERIALIZER = os.environ.get("PICCOLO_CERIALIZER", ROOT / "target/release/cerializer")
 IS_FULL = "PICCOLO_FULL" in os.environ

@@ -18,6 +18,7 @@ mod first_hour;
 mod foreign;
 mod full;
 mod guide;
+mod guide_in_rust;
 mod harness;
 mod histories;
 mod idle;

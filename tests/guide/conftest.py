@@ -1,0 +1,23 @@
+"""Each test has a network of its own, so that examples keep their ports and reach nobody else."""
+
+import contextlib
+import ctypes
+import os
+import pathlib
+import subprocess
+
+import pytest
+
+from gateway import PICCOLO
+from reader import Reader
+
+CLONE_NEWNET = 0x4000_0000
+
+
+@pytest.fixture
+def reader(tmp_path, monkeypatch):
+    assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0, "a network namespace needs root"
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    monkeypatch.setenv("PATH", str(pathlib.Path(PICCOLO).resolve().parent), prepend=os.pathsep)
+    with contextlib.ExitStack() as stack:
+        yield Reader(tmp_path, stack)

@@ -1,0 +1,42 @@
+"""Somebody who types what the guide says, with one machine for all that it names."""
+
+import re
+import subprocess
+
+from examples import blocks, run
+from gateway import PATIENCE, ROOT
+from nodes import until
+
+HOSTS = re.compile(r"10\.0\.0\.\d|\b(old-host|new-host|db\d)\b")
+FOLDERS = re.compile(r"/var/lib/|/backups/")
+
+
+def examples(page, languages=("", "sh")):
+    """The blocks of a page in these languages."""
+    text = FOLDERS.sub("", HOSTS.sub("127.0.0.1", (ROOT / "docs/guide" / page).read_text()))
+    return [block.strip() for language, block in blocks(text) if language in languages]
+
+
+class Reader:
+    def __init__(self, folder, stack):
+        self.folder, self.stack = folder, stack
+
+    def types(self, text, language="sh"):
+        """What it prints; it has to end well."""
+        done = run(language, text, self.folder)
+        assert done.returncode == 0, text + done.stdout + done.stderr
+        return done.stdout.strip()
+
+    def starts(self, line, ready="curl -f http://127.0.0.1:7381/readyz"):
+        """A server, which runs until the test ends."""
+        server = subprocess.Popen(["sh", "-c", f"exec {line}"], cwd=self.folder)
+        self.stack.enter_context(server)
+        self.stack.callback(server.terminate)
+        self.awaits(ready)
+        return server
+
+    def awaits(self, line):
+        assert until(PATIENCE, lambda: run("sh", line, self.folder).returncode == 0), line
+
+    def starts_three(self):
+        self.starts("piccolo dev", ready="curl -f http://127.0.0.1:8080/readyz")

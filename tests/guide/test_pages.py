@@ -1,0 +1,102 @@
+"""The examples of the guide's pages. `docs/testing.md` names those that other tests run."""
+
+import re
+
+from gateway import ROOT
+from reader import examples
+
+IN_PYTHON = """
+import redis, django.conf, django.core.cache
+from redis.backoff import ConstantBackoff
+from redis.cluster import ClusterNode
+from redis.exceptions import ConnectionError, TimeoutError
+from redis.retry import Retry
+{}
+{}
+django.conf.settings.configure(CACHES=CACHES)
+print(django.core.cache.cache.get_or_set("cached", 7))
+"""
+IN_JAVASCRIPT = """
+import Redis from "ioredis";
+import {{ createClient, createCluster }} from "redis";
+{}
+{}
+process.exit(0);
+"""
+
+
+def test_each_client_connects_and_counts(reader):
+    reader.starts_three()
+    python = IN_PYTHON.format(*examples("clients.md", ["python"]))
+    python = re.sub(r"(?m)^redis\.Redis.*", r'\g<0>.incr("n")', python)
+    assert reader.types(python, "python") == "7"
+    script = IN_JAVASCRIPT.format(*examples("clients.md", ["javascript"]))
+    reader.types(re.sub(r"(?m)^((new|await) .*);", r'await (\1).incr("n");', script), "js")
+    (tools,) = examples("clients.md")
+    single, routed, info, _, *benchmarks = tools.splitlines()
+    assert reader.types(f"{single} INCR n; {routed} INCR n").split() == ["7", "8"]
+    assert "in 3 masters" in reader.types(info)
+    for benchmark in benchmarks:
+        assert "GET: " in reader.types(f"{benchmark} -q -n 1000")
+
+
+def test_a_key_that_was_made_is_shown(reader):
+    make, show = examples("configuration.md")
+    reader.types(make)
+    reader.starts("piccolo serve --create --cluster-key cluster.key")
+    assert re.fullmatch(r'"cluster_keys":\["\w+"\]', reader.types(show))
+
+
+def test_a_backup_has_the_keys(reader):
+    serve, backup = examples("keeping-data.md")
+    node = reader.starts(serve)
+    reader.types("printf 'SET k v\\nWAITAOF 1 0 0\\n' | redis-cli -p 7379")
+    reader.types(backup)
+    node.terminate()
+    node.wait()
+    reader.types("rm -r piccolo; mv monday piccolo")
+    reader.starts(serve)
+    assert reader.types("redis-cli -p 7379 GET k") == "v"
+
+
+def test_prometheus_finds_three_nodes_and_rest(reader):
+    (block,) = examples("metrics.md")
+    look, scrape = block.splitlines()
+    (reader.folder / "deploy").symlink_to(ROOT / "deploy")
+    reader.starts_three()
+    assert "piccolo_keys" in reader.types(look)
+    targets = "curl 127.0.0.1:9090/api/v1/targets | jq '.data.activeTargets | length' | grep -x 4"
+    reader.starts(f"{scrape} --storage.tsdb.path=series", ready=targets)
+
+
+def test_keys_come_from_redis_in_each_way(reader):
+    (block,) = examples("moving-from-redis.md")
+    reader.starts("redis-server", ready="redis-cli SET k v")
+    reader.types("redis-cli SAVE; gzip --keep dump.rdb")
+    for line in block.splitlines():
+        password = "--requirepass PASSWORD" if "PASSWORD" in line else ""
+        node = reader.starts(f"piccolo serve --create {password}")
+        reader.types(line)
+        assert reader.types("redis-cli -p 7379 -a PASSWORD GET k") == "v"
+        node.terminate()
+        node.wait()
+
+
+def test_a_token_opens_the_admin_door(reader):
+    make, serve, _, status, health = examples("watching.md")[-1].splitlines()
+    reader.types(make)
+    reader.starts(serve.replace("...", "--create"), ready=f"{status} --check")
+    assert reader.types(status).startswith("OK")
+    reader.types(f"{health} --fail")
+
+
+def test_the_last_node_goes_on_after_recover(reader):
+    recover = examples("operating.md")[-1]
+    doors = "--client {0}0 --cluster-client {0}1 --peer {0}2 --admin {0}3".format("127.0.0.1:701")
+    lost = reader.starts("piccolo serve --create")
+    ready = "curl -f 127.0.0.1:7013/readyz"
+    reader.starts(f"piccolo serve --name last --join 127.0.0.1:7380 {doors}", ready)
+    lost.kill()
+    reader.awaits("piccolo members --admin 127.0.0.1:7013 | grep dead")
+    reader.awaits(f"{recover} --yes")
+    reader.awaits("redis-cli -e -p 7010 DBSIZE")
