@@ -17,6 +17,11 @@ impl<'a> Key<'a> {
     /// For a request that is about no key.
     pub const NONE: Self = Self::in_first(b"");
 
+    /// For a request that is about all keys of a database.
+    pub const fn none_of(database: Database) -> Self {
+        Self { database, name: b"" }
+    }
+
     /// One of database 0.
     pub const fn in_first(name: &'a [u8]) -> Self {
         Self { database: Database::FIRST, name }

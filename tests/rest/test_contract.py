@@ -17,8 +17,6 @@ METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"]
 BODIES = {
     ("PUT", KEY): "1",
     ("POST", KEY): "1",
-    ("PUT", KEY_IN_DATABASE): "1",
-    ("POST", KEY_IN_DATABASE): "1",
     ("POST", "/v1/batch"): {"ops": [op("incr", "n"), op("get", "n"), op("get", "none")]},
     ("POST", "/v1/bulk"): {"key": "imported", "value": "v"},
     ("POST", "/"): ["PING"],
@@ -51,7 +49,7 @@ class Contract:
     def ask(self, rest, method, path, key="k", query=None, **more):
         query = query or ("op=append" if method == "POST" and "{key}" in path else "")
         query = query or ("for=1ms" if path.endswith("/watch") else "")
-        more.setdefault("body", BODIES.get((method, path)))
+        more.setdefault("body", BODIES.get((method, path.replace("/db/{database}", ""))))
         answer = rest.ask(method, f"{path.format(key=key, database=0)}?{query}", **more)
         response = self.responses[method, path].get(str(answer.status))
         assert response, f"{method} {path} is not described with {answer}"
@@ -118,7 +116,8 @@ def walk_limits(contract, node):
         contract.ask_all(rest, Host="elsewhere.example")
         for length in (1, 100 * MIB):
             contract.ask_all(rest, body=None, Content_Length=length)
-        contract.ask(rest, "POST", "/v1/bulk", body={"key": "k", "value": "v" * 2000})
+        for path in ("/v1/bulk", "/v1/db/{database}/bulk"):
+            contract.ask(rest, "POST", path, body={"key": "k", "value": "v" * 2000})
     with Gateway(node, "--connections-max=1") as rest:
         assert nodes.until(PATIENCE, lambda: walk_crowded(contract, rest))
 

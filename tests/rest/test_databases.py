@@ -2,7 +2,7 @@
 
 import pytest
 
-from gateway import MIB
+from gateway import MIB, op
 
 
 @pytest.mark.parametrize("size", [10, 2 * MIB])
@@ -20,7 +20,26 @@ def test_a_key_is_in_the_database_of_its_path(rest, node, database, size):
     assert rest.ask("POST", "/", ["GET", "k"]).json == {"result": "first"}
 
 
-def test_there_are_32(rest):
+@pytest.mark.parametrize(("source", "target"), [(1, 16), (17, 2)])
+def test_many_keys_go_from_one_database_to_another(rest, node, source, target):
+    values, redis = {"short": "v", "long": "v" * 2 * MIB}, node.connect()
+    rest.put("short", "first")
+    puts = [op("put", key, value=value) for key, value in values.items()]
+    assert rest.ask("POST", f"/v1/db/{source}/batch", {"ops": puts}).status == 200
+    export = f"/v1/db/{source}/bulk"
+    assert export in rest.ask("GET", f"/v1/db/{source}/watch?for=1ms").body.decode()
+    lines = rest.ask("GET", export).body
+    assert rest.ask("POST", f"/v1/db/{target}/bulk", lines).json["imported"] == 2
+    redis.call("SELECT", target)
+    assert {key: redis.call("GET", key).decode() for key in values} == values
+    assert sorted(rest.ask("GET", f"/v1/db/{max(source, target)}/keys").json["keys"]) == sorted(
+        values
+    )
+    assert rest.get("short").body == b"first"
+
+
+@pytest.mark.parametrize("path", ["kv/k", "keys", "bulk", "watch"])
+def test_there_are_32(rest, path):
     for database in ("32", "-1", "x", ""):
-        answer = rest.ask("GET", f"/v1/db/{database}/kv/k")
+        answer = rest.ask("GET", f"/v1/db/{database}/{path}")
         assert answer.status == 400 and "0 to 31" in answer.json["detail"]

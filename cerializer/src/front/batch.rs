@@ -14,7 +14,7 @@ use crate::http::envelope::{self, append};
 use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
-use crate::http::{item, query, tag};
+use crate::http::{item, query, route, tag};
 use crate::upstream::answer::{Answer, Entry};
 
 /// What a write has done.
@@ -37,9 +37,10 @@ struct Results<'a> {
 
 impl Service {
     pub(super) async fn batch(&self, mut request: Request<Inbound>) -> Result<Reply, Problem> {
+        let database = route::database(request.uri().path()).map_err(Problem::bad_request)?;
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
         let body = self.document(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
-        let operations = item::batch(&body)?;
+        let operations = item::batch(database, &body)?;
         let mut results = Results { text: br#"{"results":["#.to_vec(), share: self.budget.share() };
         let deadline = stopwatch() + self.body_timeout;
         let mut left = operations.as_slice();

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
+use piccolo_schema::database::Database;
 use piccolo_schema::kv::{Op, Scan};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -16,7 +17,7 @@ use super::service::Service;
 use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Body, Reply, whole};
-use crate::http::{base64, envelope, query};
+use crate::http::{base64, envelope, query, route};
 use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
 
@@ -29,6 +30,7 @@ type Page = (Vec<Vec<u8>>, u64);
 /// An export under way.
 struct Export {
     service: Rc<Service>,
+    database: Database,
     prefix: Vec<u8>,
     /// Not handed to the client yet.
     text: Vec<u8>,
@@ -42,11 +44,13 @@ impl Service {
         self: &Rc<Self>,
         asked: &Request<Inbound>,
     ) -> Result<Reply, Problem> {
+        let database = route::database(asked.uri().path()).map_err(Problem::bad_request)?;
         let [prefix] =
             query::parse(asked.uri().query(), ["prefix"]).map_err(Problem::bad_request)?;
         let (client, lines) = mpsc::channel(1);
         let export = Export {
             service: Rc::clone(self),
+            database,
             prefix: prefix.unwrap_or_default().into_owned(),
             text: Vec::new(),
             client,
@@ -84,7 +88,7 @@ impl Export {
 
     async fn page(&self, cursor: u64) -> Result<Page, Problem> {
         let scan = Scan { cursor, count: PAGE_KEYS, prefix: &self.prefix, pattern: b"" };
-        match self.service.cluster.call(Key::NONE, Op::Scan(scan)).await {
+        match self.service.cluster.call(Key::none_of(self.database), Op::Scan(scan)).await {
             Ok(Answer::Page { cursor, keys }) => Ok((keys, cursor)),
             Ok(other) => Err(refused(other)),
             Err(failure) => Err(no_answer(&failure, false)),
@@ -92,7 +96,8 @@ impl Export {
     }
 
     async fn write_keys(&mut self, keys: Vec<Vec<u8>>) -> Result<(), Problem> {
-        let read = |key: Vec<u8>| Operation::in_first(key.into(), Action::Get);
+        let database = self.database;
+        let read = |key: Vec<u8>| Operation { database, key: key.into(), action: Action::Get };
         let reads: Vec<_> = keys.into_iter().map(read).collect();
         let mut done = 0;
         while done < reads.len() {
@@ -125,7 +130,8 @@ impl Export {
 
     /// Above 1 MiB in base64 whatever it holds: whether a value is text shows only at its end.
     async fn write_long(&mut self, key: &[u8]) -> Result<(), Problem> {
-        let (entry, mut download) = match self.service.download(Key::in_first(key)).await {
+        let target = Key { database: self.database, name: key };
+        let (entry, mut download) = match self.service.download(target).await {
             Err(problem) if problem.kind == Kind::NoSuchKey => return Ok(()),
             other => other?,
         };

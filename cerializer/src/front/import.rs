@@ -2,6 +2,7 @@
 //! since most clients do not listen while they send.
 
 use hyper::{Request, StatusCode};
+use piccolo_schema::database::Database;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use serde::Serialize;
 
@@ -13,7 +14,7 @@ use crate::http::json::BYTE_ORDER_MARK;
 use crate::http::operation::Operation;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
-use crate::http::{item, query};
+use crate::http::{item, query, route};
 use crate::upstream::answer::Answer;
 
 /// Bytes of a line at most: the longest value in base64, and the longest key in escapes.
@@ -23,6 +24,7 @@ const _: () = assert!(LINE_BYTES_MAX > VALUE_BYTES_MAX / 3 * 4 + (512 << 10));
 /// An import under way.
 struct Import<'a> {
     service: &'a Service,
+    database: Database,
     keep_existing: bool,
     /// The number of the next line, from 1.
     line: u64,
@@ -37,6 +39,7 @@ struct Counts {
 
 impl Service {
     pub(super) async fn import(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
+        let database = route::database(request.uri().path()).map_err(Problem::bad_request)?;
         let parameters = query::parse(request.uri().query(), ["existing"]);
         let [existing] = parameters.map_err(Problem::bad_request)?;
         let keep_existing = match existing.as_deref() {
@@ -46,7 +49,7 @@ impl Service {
         };
         let _turn = self.bulk_turn()?;
         let mut import =
-            Import { service: self, keep_existing, line: 1, counts: Counts::default() };
+            Import { service: self, database, keep_existing, line: 1, counts: Counts::default() };
         match import.read(request.into_body()).await {
             Ok(()) => Ok(whole(StatusCode::OK, "application/json", json(&import.counts))),
             Err(problem) => Err(problem.at_line(import.line)),
@@ -76,7 +79,7 @@ impl Import<'_> {
         let mut operations = Vec::new();
         for line in text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end) {
             let is_blank = line.is_empty() || line == BYTE_ORDER_MARK;
-            match (!is_blank).then(|| item::line(line, self.keep_existing)) {
+            match (!is_blank).then(|| item::line(self.database, line, self.keep_existing)) {
                 Some(Ok(operation)) => operations.push(operation),
                 blank_or_bad => {
                     self.store(&std::mem::take(&mut operations)).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Body as _;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, StatusCode, Uri};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::access::Access;
@@ -135,7 +135,7 @@ impl Service {
             (Route::Bulk, Method::GET | Method::HEAD) => Box::pin(self.export(&request)).await,
             (Route::Watch, Method::GET | Method::HEAD) => Box::pin(self.watch(&request)).await,
             (Route::Discovery, Method::GET | Method::HEAD) => Ok(discovery(&request)),
-            (route, Method::GET | Method::HEAD) => self.show(route, request.uri().query()).await,
+            (route, Method::GET | Method::HEAD) => self.show(route, request.uri()).await,
             (route, _) => Err(Problem::method_not_allowed(route.allow())),
         }
     }
@@ -153,10 +153,10 @@ impl Service {
     }
 
     /// What only looks.
-    async fn show(&self, route: Route, query: Option<&str>) -> Result<Reply, Problem> {
+    async fn show(&self, route: Route, uri: &Uri) -> Result<Reply, Problem> {
         match route {
-            Route::Keys => self.keys(query).await,
-            Route::Members => self.members(query),
+            Route::Keys => self.keys(uri).await,
+            Route::Members => self.members(uri.query()),
             Route::Metrics => {
                 self.metrics.watch.clients.set(self.feeds.clients() as i64);
                 let text = self.metrics.text(&self.cluster, self.connections.count());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hyper::StatusCode;
+use hyper::{StatusCode, Uri};
 use piccolo_schema::kv::{Op, Scan};
 use serde::Serialize;
 
@@ -13,6 +13,7 @@ use crate::http::envelope::{Text, json};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query::{self, BadQuery};
 use crate::http::reply::{Reply, whole};
+use crate::http::route;
 use crate::key::Key;
 use crate::upstream::answer::Answer;
 
@@ -54,8 +55,9 @@ struct Member {
 }
 
 impl Service {
-    pub(super) async fn keys(&self, query: Option<&str>) -> Result<Reply, Problem> {
-        let (prefix, limit, mut cursor) = page_of(query).map_err(bad)?;
+    pub(super) async fn keys(&self, uri: &Uri) -> Result<Reply, Problem> {
+        let database = route::database(uri.path()).map_err(Problem::bad_request)?;
+        let (prefix, limit, mut cursor) = page_of(uri.query()).map_err(bad)?;
         let began = stopwatch();
         let (mut found, mut bytes, mut longest) = (Vec::new(), 0, KEY_BYTES_GUESS);
         // A node looks at a part of the slots at once, which may hold no such key.
@@ -63,7 +65,7 @@ impl Service {
             let left = limit.saturating_sub(found.len() as u64).max(1);
             let count = (((PAGE_BYTES - bytes) / longest) as u64).clamp(1, left) as u32;
             let scan = Scan { cursor, count, prefix: &prefix, pattern: b"" };
-            match self.cluster.call(Key::NONE, Op::Scan(scan)).await {
+            match self.cluster.call(Key::none_of(database), Op::Scan(scan)).await {
                 Ok(Answer::Page { cursor: next, keys }) => {
                     cursor = next;
                     bytes += keys.iter().map(Vec::len).sum::<usize>();

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use hyper::header::HeaderValue;
 use hyper::{Request, StatusCode};
-use piccolo_schema::database::Database;
 use tokio::sync::mpsc;
 
 use super::inbound::Inbound;
@@ -29,7 +28,7 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 impl Service {
     pub(super) async fn watch(&self, asked: &Request<Inbound>) -> Result<Reply, Problem> {
-        let database = route::watched_database(asked.uri().path()).map_err(Problem::bad_request)?;
+        let database = route::database(asked.uri().path()).map_err(Problem::bad_request)?;
         let [prefix, after, span, _] =
             query::parse(asked.uri().query(), ["prefix", "after", "for", "token"])
                 .map_err(Problem::bad_request)?;
@@ -44,12 +43,13 @@ impl Service {
             joined => joined?,
         };
         let prefix = prefix.unwrap_or_default().into_owned();
-        let export = format!("/v1/bulk?prefix={}", percent::encode(&prefix));
+        let export = asked.uri().path().replace("/watch", "/bulk");
+        let read = format!("{export}?prefix={}", percent::encode(&prefix));
         let mut subscriber = Subscriber {
             feeds: Rc::clone(&self.feeds),
             backlog,
             prefix,
-            read: (database == Database::FIRST).then_some(export),
+            read,
             number: 0,
             silence_max: SILENCE_MAX.min(self.body_timeout / 2),
         };

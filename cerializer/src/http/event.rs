@@ -84,8 +84,8 @@ pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
     text
 }
 
-/// `ready`, or `reset`: the keys are to be read now, at the path `read` if there is one.
-pub fn read_now(id: EventId, reset: Option<Reset>, read: Option<&str>) -> Vec<u8> {
+/// `ready`, or `reset`: the keys are to be read now, at the path `read`.
+pub fn read_now(id: EventId, reset: Option<Reset>, read: &str) -> Vec<u8> {
     let (name, data) = match reset {
         None => ("ready", serde_json::json!({ "read": read })),
         Some(reset) => ("reset", serde_json::json!({ "read": read, "reason": reset.word() })),

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::kv::{Condition, Expiry};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 use serde::Deserialize;
@@ -25,7 +26,7 @@ const LONG_BYTES: usize = 1 << 20;
 /// # Errors
 ///
 /// The first item that makes no sense.
-pub fn batch(text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
+pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
     // Serde would take an array for the fields of the object, in their order.
     if text.trim_ascii_start().starts_with(b"[") {
         return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
@@ -34,7 +35,7 @@ pub fn batch(text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
     let mut operations = Vec::with_capacity(batch.ops.0.len());
     for (at, item) in batch.ops.0.into_iter().enumerate() {
         let bad = |why| Problem::bad_request(format!("ops[{at}]: {why}"));
-        operations.push(item.operation().map_err(bad)?);
+        operations.push(item.operation(database).map_err(bad)?);
     }
     Ok(operations)
 }
@@ -44,7 +45,11 @@ pub fn batch(text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
 /// # Errors
 ///
 /// It is no key with its value.
-pub fn line(text: &[u8], keep_existing: bool) -> Result<Operation<'_>, Problem> {
+pub fn line(
+    database: Database,
+    text: &[u8],
+    keep_existing: bool,
+) -> Result<Operation<'_>, Problem> {
     let mut item: Item<'_> = json::parse(text, r#"{"key":"k","value":"v"}, one on each line"#)?;
     if item.op.is_some() || item.if_exists.is_some() || item.if_version.is_some() {
         return Err(Problem::bad_request("op and conditions are for /v1/batch"));
@@ -53,7 +58,7 @@ pub fn line(text: &[u8], keep_existing: bool) -> Result<Operation<'_>, Problem> 
     item.version = None;
     item.op = Some(Verb::Put);
     item.if_exists = keep_existing.then_some(false);
-    item.operation().map_err(Problem::bad_request)
+    item.operation(database).map_err(Problem::bad_request)
 }
 
 #[derive(Deserialize)]
@@ -104,7 +109,7 @@ enum Encoding {
 }
 
 impl<'a> Item<'a> {
-    fn operation(mut self) -> Result<Operation<'a>, String> {
+    fn operation(mut self, database: Database) -> Result<Operation<'a>, String> {
         if self.key.0.len() > KEY_BYTES_MAX {
             return Err(format!("a key has at most {KEY_BYTES_MAX} bytes"));
         }
@@ -129,7 +134,7 @@ impl<'a> Item<'a> {
         };
         match self.left_over() {
             Some(name) => Err(format!("this operation takes no {name}")),
-            None => Ok(Operation::in_first(self.key.0, action)),
+            None => Ok(Operation { database, key: self.key.0, action }),
         }
     }
 
@@ -210,7 +215,8 @@ mod tests {
             let text = envelope::write(&key, &value, &facts);
             let put = Put { expiry: Expiry::AtMs(7), meta: meta.into() };
             let action = Action::Put(value.into(), put, Condition::Always);
-            prop_assert_eq!(line(&text, false), Ok(Operation::in_first(key.into(), action)));
+            let operation = Operation { database: Database::FIRST, key: key.into(), action };
+            prop_assert_eq!(line(Database::FIRST, &text, false), Ok(operation));
         }
     }
 }

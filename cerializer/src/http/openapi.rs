@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::envelope;
 use super::problem::Kind;
 use super::reply::{Reply, whole};
-use super::route::{KV_IN_DATABASE, Route, WATCH_IN_DATABASE};
+use super::route::{self, Route};
 
 const SOURCE: &str =
     concat!(include_str!("../../api/paths.toml"), include_str!("../../api/components.toml"));
@@ -44,7 +44,8 @@ pub fn page() -> Reply {
 fn description() -> Value {
     let mut all: Value = toml::from_str(SOURCE).expect("a test has read this constant");
     all["info"]["version"] = env!("CARGO_PKG_VERSION").into();
-    for (route, path) in [(Route::Kv, KV_IN_DATABASE), (Route::Watch, WATCH_IN_DATABASE)] {
+    for route in Route::OF_DATABASES {
+        let path = route::in_database(route, "{database}");
         all["paths"][path] = in_database(all["paths"][route.template()].clone());
     }
     for path in members(&mut all["paths"]) {
@@ -58,6 +59,9 @@ fn description() -> Value {
 
 /// The operations of a path once more, with a database in it.
 fn in_database(mut path: Value) -> Value {
+    if path["parameters"].is_null() {
+        path["parameters"] = json!([]);
+    }
     for member in members(&mut path) {
         if let Some(parameters) = member.as_array_mut() {
             parameters.insert(0, json!({ "$ref": "#/components/parameters/Database" }));

@@ -83,11 +83,6 @@ impl<'a> Operation<'a> {
         Ok(Self { database: key.database, key: Cow::Owned(key.name.into()), action })
     }
 
-    /// On a key of database 0.
-    pub fn in_first(key: Cow<'a, [u8]>, action: Action<'a>) -> Self {
-        Self { database: Database::FIRST, key, action }
-    }
-
     /// Its key, with the database.
     pub fn target(&self) -> Key<'_> {
         Key { database: self.database, name: &self.key }

@@ -1,5 +1,7 @@
 //! Which path is what.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use hyper::Method;
 use piccolo_schema::database::Database;
@@ -8,16 +10,10 @@ use piccolo_schema::limits::KEY_BYTES_MAX;
 use super::percent::{self, BadPercent};
 use crate::key::OwnedKey;
 
-/// [`Route::Kv`] in any database.
-pub const KV_IN_DATABASE: &str = "/v1/db/{database}/kv/{key}";
-
-/// [`Route::Watch`] in any database.
-pub const WATCH_IN_DATABASE: &str = "/v1/db/{database}/watch";
-
 /// A path that is served.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Route {
-    /// `/v1/kv/{key}`, and [`KV_IN_DATABASE`]
+    /// `/v1/kv/{key}`
     Kv,
     /// `/v1/keys`
     Keys,
@@ -35,7 +31,7 @@ pub enum Route {
     Batch,
     /// `/v1/bulk`
     Bulk,
-    /// `/v1/watch`, and [`WATCH_IN_DATABASE`]
+    /// `/v1/watch`
     Watch,
     /// `/`
     Root,
@@ -72,27 +68,33 @@ impl Route {
         Self::None,
     ];
 
+    /// Those that are served [in any database](in_database), too.
+    pub const OF_DATABASES: [Self; 5] =
+        [Self::Kv, Self::Keys, Self::Batch, Self::Bulk, Self::Watch];
+
     /// The route of `path`.
     pub fn of(path: &str) -> Self {
         if database_and_key(path).is_some() {
             return Self::Kv;
         }
         match path {
-            "/v1/keys" => Self::Keys,
             "/v1/cluster/members" => Self::Members,
             "/v1/cluster/prometheus-sd" => Self::Discovery,
             "/metrics" => Self::Metrics,
             "/livez" => Self::Live,
             "/readyz" => Self::Ready,
-            "/v1/batch" => Self::Batch,
-            "/v1/bulk" => Self::Bulk,
             "/" => Self::Root,
             "/pipeline" => Self::Pipeline,
             "/multi-exec" => Self::Transaction,
             "/openapi.json" => Self::OpenApi,
             "/docs" => Self::Docs,
-            _ if matches!(database_and_rest(path), Some((_, "watch"))) => Self::Watch,
-            _ => Self::None,
+            _ => match database_and_rest(path).unwrap_or_default().1 {
+                "keys" => Self::Keys,
+                "batch" => Self::Batch,
+                "bulk" => Self::Bulk,
+                "watch" => Self::Watch,
+                _ => Self::None,
+            },
         }
     }
 
@@ -169,12 +171,17 @@ fn numbered(database: &str) -> Result<Database, BadKey> {
     database.parse::<u8>().ok().and_then(Database::new).ok_or(BadKey::Database)
 }
 
-/// The database that `path`, of [`Route::Watch`], names.
+/// The template of one of [`Route::OF_DATABASES`], with a database in it.
+pub fn in_database(route: Route, database: impl Display) -> String {
+    route.template().replacen("/v1", &format!("/v1/db/{database}"), 1)
+}
+
+/// The database that `path`, of one of [`Route::OF_DATABASES`], names.
 ///
 /// # Errors
 ///
 /// There is no such one.
-pub fn watched_database(path: &str) -> Result<Database, BadKey> {
+pub fn database(path: &str) -> Result<Database, BadKey> {
     numbered(database_and_rest(path).unwrap_or_default().0)
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Subscriber {
     pub(super) backlog: watch::Receiver<Backlog>,
     pub(super) prefix: Vec<u8>,
     /// The path at which it reads its keys.
-    pub(super) read: Option<String>,
+    pub(super) read: String,
     /// Of the last event that it was given, or spared.
     pub(super) number: u64,
     pub(super) silence_max: Duration,
@@ -33,7 +33,7 @@ impl Subscriber {
         self.number = self.backlog.borrow().end();
         let end = self.id();
         match last_id.map(EventId::parse) {
-            None => event::read_now(end, None, self.read.as_deref()),
+            None => event::read_now(end, None, &self.read),
             Some(Some(id)) if id.feed == end.feed && id.number <= end.number => {
                 self.number = id.number;
                 event::progress(id)
@@ -99,7 +99,7 @@ impl Subscriber {
 
     fn reset(&self, reset: Reset) -> Vec<u8> {
         self.feeds.metrics.resets.with_label_values(&[reset.word()]).inc();
-        event::read_now(self.id(), Some(reset), self.read.as_deref())
+        event::read_now(self.id(), Some(reset), &self.read)
     }
 
     fn id(&self) -> EventId {
