@@ -201,7 +201,7 @@ fn a_shard_has_few_fields_and_its_methods_two_homes() {
 #[test]
 fn text_is_ascii() {
     report(&tracked(), |path, text| {
-        let licence = path.starts_with("LICENSE");
+        let licence = path.contains("LICENSE-");
         text.lines()
             .enumerate()
             .filter_map(|(at, line)| {

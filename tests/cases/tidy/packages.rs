@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::sources::{has_word, root};
+use crate::sources::{cargo_metadata, has_word, root};
 
 /// Each package there, and the folder whose `main.rs` it builds.
 const PACKAGES: [(&str, &str); 3] =
@@ -34,6 +34,19 @@ fn they_depend_on_what_their_programs_name() {
         for name in dependencies(folder).iter().filter(|name| has_word(&main, name)) {
             let is_crate = main.contains(&format!("{name}::"));
             assert!(!is_crate || theirs.contains(name), "deploy/cargo/{package} lacks {name}");
+        }
+    }
+}
+
+#[test]
+fn every_crate_that_can_be_packed_has_the_licences() {
+    let metadata = cargo_metadata();
+    let packages = metadata["packages"].as_array().unwrap();
+    for package in packages.iter().filter(|package| package["publish"].is_null()) {
+        for licence in ["LICENSE-APACHE", "LICENSE-MIT"] {
+            let path = package["manifest_path"].as_str().unwrap().replace("Cargo.toml", licence);
+            let is_there = fs::read_to_string(&path).is_ok_and(|text| text == read(licence));
+            assert!(is_there, "ln -s ../{licence} {path}");
         }
     }
 }
