@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::harness::cluster::SETTLE_LIMIT;
-use crate::harness::process::{folder, piccolo, run_well};
+use crate::harness::process::{folder, loadgen, piccolo, run, run_well};
 use crate::harness::tools::feed;
 use crate::harness::{Node, Stopwatch, until};
 
@@ -74,4 +74,15 @@ fn leave_without_arguments_asks_at_a_terminal() {
     assert_eq!(b.admin.members().unwrap()["b"], "alive");
     let said = answer("y\n");
     assert!(said.contains("b has left"), "{said}");
+}
+
+#[test]
+fn reading_from_the_admin_door_is_no_good_run() {
+    let mut node = Node::new("a", &folder("wrong-door")).flags(["--create"]);
+    node.start();
+    node.wait_ready();
+    let target = format!("http://{}", node.admin.0);
+    let words = ["run", &target, "--ratio=get=1", "-c1", "-n10"];
+    let (ended, said) = run(Command::new(loadgen()).args(words));
+    assert!(ended.code() == Some(1) && said.contains("is this the port for keys?"), "{said}");
 }
