@@ -319,6 +319,8 @@ impl Cluster {
 
     /// Asks every node to stop and waits for it; kills them after a while or a second signal.
     pub fn stop(mut self, out: &mut dyn Write) {
+        // Each would warn that the others go, and the keys with them.
+        self.children.iter().for_each(Child::hush);
         let mut running: Vec<usize> = Vec::new();
         for (index, child) in self.children.iter_mut().enumerate() {
             if child.is_running() {

@@ -121,6 +121,8 @@ fn dev_names_its_page_first_says_what_it_waits_for_and_does_without_rest() {
     });
     dev.signal_group("INT");
     assert!(dev.wait(END_LIMIT).success(), "{}", dev.printed());
+    let last_words = dev.printed().split_once("processes to stop").unwrap().1.to_owned();
+    assert!(!last_words.contains("WARN"), "{last_words}");
     assert!(said.starts_with("Watch the cluster at http://127.0.0.1:7381/\n"), "{said}");
     for text in ["waiting for node-", "no REST: address in use", "piccolo status"] {
         assert!(said.contains(text), "{text}: {said}");

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use log::LevelFilter;
 
@@ -23,6 +25,7 @@ pub(super) struct Child {
     /// Where it says by HTTP whether it is ready.
     pub(super) health: SocketAddr,
     process: std::process::Child,
+    is_hushed: Arc<AtomicBool>,
 }
 
 /// What is to be started.
@@ -101,15 +104,21 @@ impl Child {
         let process = command.spawn().map_err(failed)?;
         // Here drops our end of its output, so that reading ends when the node does.
         drop(command);
-        let prefix = name.clone();
-        let copy = move || ended(show(output, &prefix));
+        let is_hushed = Arc::default();
+        let (prefix, hushed) = (name.clone(), Arc::clone(&is_hushed));
+        let copy = move || ended(show(output, &prefix, &hushed));
         std::thread::Builder::new().name(name.clone()).spawn(copy).map_err(failed)?;
-        Ok(Self { name, health, process })
+        Ok(Self { name, health, process, is_hushed })
     }
 
     /// Whether the process has not ended yet.
     pub(super) fn is_running(&mut self) -> bool {
         matches!(self.process.try_wait(), Ok(None))
+    }
+
+    /// Its warnings are not shown from here on; errors are.
+    pub(super) fn hush(&self) {
+        self.is_hushed.store(true, Relaxed);
     }
 
     /// Asks it to stop. The shell has the only `kill` that is everywhere and needs no unsafe
@@ -166,7 +175,7 @@ fn arguments(name: &str, ports: Ports, seed: Option<SocketAddr>, flags: &DevFlag
 
 /// Copies a node's output to standard error, each line behind the node's name, and says whether
 /// there was any.
-fn show(output: impl Read, name: &str) -> bool {
+fn show(output: impl Read, name: &str, is_hushed: &AtomicBool) -> bool {
     let mut output = BufReader::new(output);
     let mut line = Vec::new();
     let mut spoke = false;
@@ -177,6 +186,9 @@ fn show(output: impl Read, name: &str) -> bool {
             Ok(_) => {
                 spoke = true;
                 let text = String::from_utf8_lossy(&line);
+                if is_hushed.load(Relaxed) && text.split(' ').nth(1) == Some("WARN") {
+                    continue;
+                }
                 let shown = format!("{name} | {}\n", text.trim_end());
                 // Read on even if nobody listens, or the node would wait for us for ever.
                 std::io::stderr().write_all(shown.as_bytes()).unwrap_or_default();
@@ -193,7 +205,8 @@ mod tests {
     fn last_words_are_spoken_of_only_where_there_were_some() {
         let told = |output: &[u8]| {
             let (node, status) = ("node-2".into(), "exit status: 1".into());
-            CliError::NodeEnded { node, status, spoke: show(output, "node-2") }.to_string()
+            let spoke = show(output, "node-2", &AtomicBool::new(false));
+            CliError::NodeEnded { node, status, spoke }.to_string()
         };
         let plain = "node-2 ended by itself (exit status: 1)";
         assert_eq!(told(b""), plain);
