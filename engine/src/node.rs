@@ -364,6 +364,7 @@ impl Node {
             }
             Event::ForeignSeed { cluster, by } => {
                 let keeps = self.config.keeps;
+                self.warnings.note_foreign_seed(now, by);
                 self.tell_of_two_clusters(now, || advice::foreign_seed(cluster, by, keeps));
             }
             Event::Fatal(fatal) => self.actions.push_back(NodeAction::Stop(Stop::Fatal(fatal))),

@@ -66,9 +66,9 @@ impl Founding {
         self.founders.values().map(|founder| founder.claim.peer)
     }
 
-    /// How the other founders are called.
+    /// How those are called who take part.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.founders.keys().map(String::as_str)
+        self.founders.values().filter(|of| of.takes_part()).map(|of| of.claim.name.as_str())
     }
 
     /// The other founders, as they describe themselves.

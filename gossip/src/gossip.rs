@@ -315,7 +315,7 @@ impl Gossip {
         self.expect
     }
 
-    /// Other nodes without a cluster that were heard of in the last seconds, by name.
+    /// Other nodes that mean to found a cluster and were heard of in the last seconds, by name.
     pub fn founders(&self) -> impl Iterator<Item = &str> {
         self.founding.names()
     }

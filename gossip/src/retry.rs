@@ -32,7 +32,7 @@ impl Gossip {
     }
 
     /// The seeds at which no live member is.
-    pub(crate) fn silent_seeds(&self) -> Vec<SocketAddr> {
+    pub fn silent_seeds(&self) -> Vec<SocketAddr> {
         let live = |seed| self.table.iter().any(|m| m.state.is_live() && m.peer == seed);
         self.seeds.iter().copied().filter(|seed| !live(*seed)).collect()
     }

@@ -30,6 +30,9 @@ pub struct ClusterReply {
     pub ready: bool,
     /// If it is not: what it waits for.
     pub not_ready_because: Option<String>,
+    /// The peer address of a node in its `--join` that is in another cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_seed: Option<String>,
     /// How many members there are in each state.
     pub members: BTreeMap<String, u32>,
     /// Equal for nodes that agree on the ring.
@@ -70,6 +73,7 @@ impl ClusterReply {
             seen_by: status.name.clone(),
             ready: status.ready,
             not_ready_because: status.not_ready_because.clone(),
+            foreign_seed: status.foreign_seed.clone(),
             members: MemberState::ALL
                 .into_iter()
                 .map(|state| (state.word().to_owned(), count(state) as u32))

@@ -20,6 +20,9 @@ pub struct Status {
     pub ready: bool,
     /// If it is not ready: what it waits for, in words.
     pub not_ready_because: Option<String>,
+    /// The peer address of a node in its `--join` that is in another cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_seed: Option<String>,
     /// Whether it is on its way out.
     pub leaving: bool,
     /// Whether it sees more than half of all members that count: if not, the others may serve on

@@ -63,6 +63,7 @@ pub(super) fn status() -> Status {
         majority: true,
         ready: true,
         not_ready_because: None,
+        foreign_seed: None,
         leaving: false,
         members: vec![member("anna", MemberState::Alive), member("ben", MemberState::Alive)],
         ring: vec![owned(0, 8191, "anna"), owned(8192, 16383, "ben")],

@@ -56,6 +56,7 @@ impl Verdict {
         let (lapsed, members): &(Vec<_>, Vec<_>) =
             &members.iter().cloned().partition(|member| member.lapsed);
         let mut findings = Vec::from_iter(outage(cluster, members));
+        findings.extend(two_clusters(cluster));
         findings.extend(cluster.nodes.iter().filter_map(disk));
         findings.extend(diskless(cluster));
         findings.extend(absences(cluster, members));
@@ -118,6 +119,14 @@ fn remedy(members: &[MemberStatus]) -> String {
     }
     let whom = names_and(&away, "again under its name", "again under their names");
     format!("start {whom}; only if that cannot be, see `piccolo recover`")
+}
+
+fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {
+    let (name, seed) = (&cluster.seen_by, cluster.foreign_seed.as_ref()?);
+    Some(Grade::Degraded.since(format!(
+        "{name} is to join {seed}, which is in another cluster with other keys: clusters never \
+         merge, so mend --join, or start the nodes whose keys you can spare on empty directories"
+    )))
 }
 
 fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {

@@ -78,9 +78,12 @@ impl Config {
         reached(self.admin, self.advertise_peer.ip())
     }
 
-    /// Whether the node is called as it would be without `--name`.
-    pub fn has_default_name(&self) -> bool {
-        self.name == default_name(self.host.as_ref(), self.advertise_peer)
+    /// Whether the node may go on under the name that a directory has `kept`. An address may have
+    /// changed, or given way to the name of the host; two names are two nodes.
+    pub fn may_be_called(&self, kept: &str) -> bool {
+        let is_default = self.name == default_name(self.host.as_ref(), self.advertise_peer);
+        let is_address = |name: &str| name.parse::<SocketAddr>().is_ok();
+        self.name == kept || is_default && (is_address(&self.name) || is_address(kept))
     }
 }
 

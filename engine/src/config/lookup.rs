@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::error::ConfigError;
-use super::host::Address;
+use super::host::{Address, Host};
 
 /// What Debian and its like write into `/etc/hosts` for the machine's own name.
 const PLACEHOLDER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
@@ -50,15 +50,34 @@ impl Lookup<'_> {
     ) -> Result<SocketAddr, ConfigError> {
         let (name, port) = match address {
             Address::Known(known) => return Ok(*known),
+            // It needs no password, and so is not what a careless `/etc/hosts` makes of it.
+            Address::Named(_, port) if !address.is_open() => {
+                return Ok((Ipv4Addr::LOCALHOST, *port).into());
+            }
             Address::Named(name, port) => (name.clone(), *port),
         };
         let Some(mut ip) = self.best(&address.to_string()) else {
             return Err(ConfigError::UnknownName { flag, name });
         };
-        if ip.is_loopback() && address.is_open() {
+        if ip.is_loopback() {
             ip = self.as_others_see(ip).ok_or(ConfigError::OnlyLoopback { flag, name, ip })?;
         }
         Ok(SocketAddr::new(ip, port))
+    }
+
+    /// Whether a seed may be this machine, which others reach at `advertised`. Between a name and
+    /// a number nothing is ruled out: a container's name leads to its address only after a while.
+    pub(super) fn may_be_seed(&self, host: &Host, advertised: IpAddr) -> bool {
+        let may_mean_host = |seed: &String| match (host, seed.parse()) {
+            (Host::Name(own), Ok(Address::Named(name, _))) => {
+                without_domain(own).eq_ignore_ascii_case(without_domain(&name))
+            }
+            (Host::Ip(own), Ok(Address::Known(address))) => *own == address.ip(),
+            _ => true,
+        };
+        let mut addresses = self.seeds.iter().flat_map(|seed| self.network.addresses(seed));
+        self.seeds.iter().any(may_mean_host)
+            || addresses.any(|ip| ip == advertised || self.network.is_own(ip))
     }
 
     /// IPv4 goes first, so that machines which have both choose alike.
@@ -82,6 +101,10 @@ impl Lookup<'_> {
             Some(loopback)
         }
     }
+}
+
+fn without_domain(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(machine, _)| machine)
 }
 
 #[cfg(test)]
@@ -126,6 +149,32 @@ mod tests {
             ("a=127.0.1.1 b=127.0.1.1 gateway=10.9.9.2", "10.9.9.1"),
         ] {
             assert_eq!(own(hosts).unwrap(), found, "{hosts}");
+        }
+    }
+
+    #[test]
+    fn localhost_is_loopback_whatever_the_system_says() {
+        let lookup = Lookup { network: &Hosts("localhost=10.0.0.1"), seeds: &[] };
+        let found = lookup.own("host", &"localhost:1".parse().unwrap()).unwrap();
+        assert_eq!(found.to_string(), "127.0.0.1:1");
+    }
+
+    #[test]
+    fn a_machine_is_no_seed_only_if_neither_name_nor_address_says_so() {
+        let network = &Hosts("alias=10.0.0.1 router=10.0.0.7 b=10.0.0.2");
+        for (host, seed, may_be) in [
+            ("a", "A.nodes:1", true),
+            ("a", "alias:1", true),
+            ("a", "router:1", true),
+            ("10.0.0.1", "10.0.0.1:1", true),
+            ("10.0.0.1", "unknown:1", true),
+            ("a", "b:1", false),
+            ("a", "unknown:1", false),
+            ("10.0.0.1", "10.0.0.2:1", false),
+        ] {
+            let lookup = Lookup { network, seeds: &[seed.into()] };
+            let found = lookup.may_be_seed(&host.parse().unwrap(), [10, 0, 0, 7].into());
+            assert_eq!(found, may_be, "{host} in {seed}");
         }
     }
 

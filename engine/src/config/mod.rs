@@ -66,6 +66,9 @@ impl Start {
 pub struct Config {
     /// How the node comes by its cluster. No default: a cluster is never created by accident.
     pub start: Start,
+    /// Whether it counts towards `--expect`. A `host` beyond the list of `--join` does not: with
+    /// those, two groups could each be as many as expected.
+    pub is_founder: bool,
     /// Stable name, from which the node's place on the ring comes: printable ASCII without
     /// spaces, at most 64 bytes. Default: `host` if that is a name, else `advertise_peer`.
     pub name: String,

@@ -58,10 +58,13 @@ impl Config {
         within("clients-max", clients_max.into(), 1, 1_000_000, "connections")?;
         let shards = shards(settings.shards, &pin, cores)?;
         let moves = moves(&settings, shards)?;
-        let addresses =
-            Addresses::of(&settings, &Lookup { network: &System, seeds: start.seeds() })?;
+        let lookup = Lookup { network: &System, seeds: start.seeds() };
+        let addresses = Addresses::of(&settings, &lookup)?;
+        let is_seed = |host| lookup.may_be_seed(host, addresses.advertise_peer.ip());
         let unnamed = || addresses::default_name(settings.host.as_ref(), addresses.advertise_peer);
         Ok(Self {
+            is_founder: settings.start.expect.is_some()
+                && settings.host.as_ref().is_none_or(is_seed),
             start,
             name: printable("name", settings.name.unwrap_or_else(unnamed))?,
             host: settings.host,

@@ -32,7 +32,7 @@ pub enum DiskError {
     #[error("in use by process {0}: end that one, or give each node a directory of its own")]
     InUse(String),
     /// It is that of the node with this name.
-    #[error("belongs to the node {0}: leave --name out, or name another directory")]
+    #[error("belongs to the node {0}: if this is it, say --name {0}, else take another directory")]
     OtherNode(String),
     /// It has a log, and the node is to keep no keys.
     #[error("holds keys, which would grow old in it: name it as --data-dir, or name another one")]

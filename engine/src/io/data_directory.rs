@@ -36,8 +36,7 @@ impl DataDirectory {
         }
         let names = folder.names()?;
         let opening = Opening::new(folder, &config.name)?;
-        // The name that a node has unless told follows its address, which may change.
-        if opening.node.name != config.name && !config.has_default_name() {
+        if !config.may_be_called(&opening.node.name) {
             return Err(DiskError::OtherNode(opening.node.name));
         }
         match (keeps, opening.reader.bytes()) {

@@ -142,6 +142,9 @@ fn described(config: &Config, resumes: bool) -> String {
         _ if resumes => "goes back into the cluster that its directory names".to_owned(),
         Start::Create => "begins a cluster".to_owned(),
         Start::Join { seeds, expect: None } => format!("asks {}", seeds.join(", ")),
+        Start::Join { seeds, .. } if !config.is_founder => {
+            format!("asks {}; is none of them, so does not count for --expect", seeds.join(", "))
+        }
         Start::Join { seeds, expect: Some(expect) } => {
             format!("asks {}, and expects {expect}", seeds.join(", "))
         }

@@ -175,6 +175,7 @@ pub(super) fn status(
         uptime_seconds,
         ready: not_ready_because.is_none(),
         not_ready_because,
+        foreign_seed: node.foreign_seed().map(|seed| seed.to_string()),
         leaving: node.leaving(),
         majority: node.sees_majority(),
         members: node

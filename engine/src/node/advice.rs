@@ -13,8 +13,9 @@ use crate::plural::{counted, names_and};
 const NAMED_MAX: usize = 8;
 
 /// Where nodes found their cluster together --create is no advice: it would make a second one.
-const WAITS: &str = "without --expect this node waits until one does: check the addresses, or, if \
-                     there is no cluster yet, start one node with --create";
+const WAITS: &str = "without --expect this node waits until one does, and so it does if --join \
+                     lacks its --host: check the addresses, or, if there is no cluster yet and no \
+                     node has --expect, start one node with --create";
 
 /// No cluster was found for a while.
 pub(super) fn no_cluster(gossip: &Gossip) -> String {
@@ -149,7 +150,7 @@ mod tests {
         let none = nobody_answers(&[], 0, &[]);
         assert!(none.contains("but this node's own") && none.contains("waits until"), "{none}");
         assert!(
-            none.contains("if there is no cluster yet, start one node with --create"),
+            none.contains("no cluster yet and no node has --expect, start one node with --create"),
             "{none}"
         );
         let two = nobody_answers(&seeds[..2], 3, &[]);

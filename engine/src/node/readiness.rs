@@ -1,5 +1,6 @@
 //! Whether the node is ready for its share of requests, and what keeps it from that.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
@@ -86,6 +87,12 @@ impl Node {
 
     fn is_late(&self, member: &Member) -> bool {
         self.ticked.since(member.since) >= self.config.down_grace
+    }
+
+    /// A node of `--join` that is in another cluster, and has not come over since.
+    pub fn foreign_seed(&self) -> Option<SocketAddr> {
+        let seed = self.warnings.foreign_seed(self.ticked)?;
+        self.gossip.silent_seeds().contains(&seed).then_some(seed)
     }
 
     /// See [`piccolo_gossip::Gossip::seeks_former_members`].

@@ -13,6 +13,9 @@ use crate::seldom::Seldom;
 const NO_CLUSTER_TOLD_AFTER: Duration = Duration::from_secs(10);
 const NO_CLUSTER_TOLD_EVERY: Duration = Duration::from_mins(1);
 
+/// How long it counts that a seed was heard in another cluster. One is asked every 10 s or so.
+const FOREIGN_SEED_MEMORY: Duration = Duration::from_mins(1);
+
 /// Which warnings are due. Whoever is answered that one is has to give it.
 #[derive(Debug)]
 pub(super) struct Warnings {
@@ -22,6 +25,8 @@ pub(super) struct Warnings {
     full: Option<(SocketAddr, u32)>,
     /// Whether the operator was told that a majority is lacking.
     minority: bool,
+    /// The seed that was last heard in another cluster, and when.
+    foreign_seed: Option<(SocketAddr, Moment)>,
     two_clusters: Seldom,
     unheard: Seldom,
 }
@@ -33,6 +38,7 @@ impl Warnings {
             no_cluster_at: now + NO_CLUSTER_TOLD_AFTER,
             full: None,
             minority: false,
+            foreign_seed: None,
             two_clusters: Seldom::default(),
             unheard: Seldom::default(),
         }
@@ -41,6 +47,16 @@ impl Warnings {
     /// Notes that a cluster has no room, as the reason for the next [`Self::no_cluster`].
     pub(super) fn note_full(&mut self, by: SocketAddr, members_max: u32) {
         self.full = Some((by, members_max));
+    }
+
+    pub(super) fn note_foreign_seed(&mut self, now: Moment, seed: SocketAddr) {
+        self.foreign_seed = Some((seed, now));
+    }
+
+    /// A seed that was heard in another cluster lately.
+    pub(super) fn foreign_seed(&self, now: Moment) -> Option<SocketAddr> {
+        let (seed, heard) = self.foreign_seed?;
+        (now < heard + FOREIGN_SEED_MEMORY).then_some(seed)
     }
 
     /// Why this node is in no cluster, if it is in none and it is time to say so.

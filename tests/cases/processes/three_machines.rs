@@ -81,6 +81,35 @@ fn containers_come_back_at_other_addresses_before_their_names_follow() {
     site.says(&line("GET greeting"), "good day");
 }
 
+#[test]
+fn a_fourth_machine_does_not_stand_in_for_one_of_the_first_three() {
+    let site = Site::with_names();
+    let mut nodes = Vec::from([0, 1, 3].map(|at| site.start(at)));
+    all_say(&nodes, "no cluster found yet");
+    all_say(&nodes[..2], "of the 3 that --expect wants 2 found each other");
+    nodes.push(site.start(2));
+    all_say(&nodes, "is alive");
+}
+
+#[test]
+fn a_machine_that_was_tried_alone_is_not_called_well_beside_another() {
+    let site = Site::with_names();
+    let alone = |at: usize| {
+        let line = line(&format!("--host {}", NODES[at])) + " --create";
+        Process::start(NODES[at], site.shell(at, at, &line), &folder("life"))
+    };
+    all_say(&[0, 1].map(alone), READY);
+    let mut nodes = Vec::from([0, 1].map(|at| site.start(at)));
+    let status = line("piccolo status");
+    site.says(&status.replace("--check", ""), "DEGRADED: db1 is to join ");
+
+    nodes.pop();
+    fs::remove_dir_all(site.roots[1].join("var")).unwrap();
+    nodes.push(site.start(1));
+    let said = site.says(&status.replace("--check", ""), "members  2 alive");
+    assert!(!said.contains("another cluster"), "{said}");
+}
+
 /// The blocks of commands on the page, with paths that begin in a machine's folder.
 fn blocks() -> impl Iterator<Item = String> {
     let blocks = PAGE.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
@@ -118,6 +147,13 @@ impl Site {
             run_well(Command::new("cp").arg("-a").arg(roots[0].join("etc")).arg(root));
         }
         Self { network: Network::new(roots.len()), roots }
+    }
+
+    /// The same with all names known everywhere.
+    fn with_names() -> Self {
+        let site = Self::new();
+        (0..=DESK).for_each(|at| site.write_hosts(at, |of| site.ipv4(of)));
+        site
     }
 
     fn ipv4(&self, at: usize) -> IpAddr {

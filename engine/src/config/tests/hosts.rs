@@ -44,3 +44,18 @@ fn all_that_is_missing_is_named_at_once() {
     let told = refusal("--create --host db1");
     assert!(told.starts_with("2 things to mend: (1) --client db1:7379 is open"), "{told}");
 }
+
+#[test]
+fn the_directory_of_another_host_is_not_taken() {
+    for (flags, kept, is_taken) in [
+        ("--host localhost", "localhost", true),
+        ("--host localhost", "10.0.0.1:7380", true),
+        ("--host 127.0.0.2", "db1", true),
+        ("--host localhost --name db1", "db1", true),
+        ("--host localhost", "db1", false),
+        ("--name db2", "10.0.0.1:7380", false),
+    ] {
+        let config = config(&format!("--create {flags}"));
+        assert_eq!(config.may_be_called(kept), is_taken, "{flags} on that of {kept}");
+    }
+}

@@ -60,7 +60,7 @@ pub(super) fn gossip(
     let (start, seeds) = match &config.start {
         Start::Create => (GossipStart::Create(fresh), Vec::new()),
         Start::Join { seeds, expect } => {
-            let expect = expect.unwrap_or(0) as u16;
+            let expect = expect.filter(|_| config.is_founder).unwrap_or(0) as u16;
             (GossipStart::Join { expect, cluster_if_created: fresh }, seeds.clone())
         }
     };
