@@ -5,6 +5,7 @@ use piccolo_engine::disk::SyncPolicy;
 use piccolo_engine::disk::simulated::Disk;
 use piccolo_engine::node::{Keeps, Observed, Stop};
 use piccolo_gossip::Fatal;
+use piccolo_schema::ids::Slot;
 use piccolo_tests::cluster::Begin;
 use piccolo_tests::for_seeds;
 use piccolo_tests::world::{World, begin_all};
@@ -172,5 +173,17 @@ fn after_an_outage_such_a_backup_replaces_nothing_on_the_disks_of_the_others() {
         world.settle(60 * SECOND);
         world.audit();
         no_errors(&world);
+    });
+}
+
+#[test]
+fn a_cluster_comes_back_over_links_too_narrow_to_ask_about_all_slots_at_once() {
+    let name = "a_cluster_comes_back_over_links_too_narrow_to_ask_about_all_slots_at_once";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = with_directories(seed, 3, Keeps::Keys);
+        world.network.weather.delay_micros = (20_000, 20_000);
+        world.network.weather.window_bytes = Slot::all().count();
+        outage(&mut world, &[0, 1, 2]);
+        world.run_until("all is served", 120 * SECOND, |world| !world.served_by().contains(&None));
     });
 }

@@ -4,6 +4,7 @@
 mod answers;
 mod spares;
 mod verdict;
+mod window;
 mod words;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use crate::slot_set::SlotSet;
 use answers::holding;
 use spares::Spares;
 use verdict::{Holding, Place, Verdict, lot, verdict};
+use window::Window;
 use words::{CALL, Word, number_at};
 
 /// Parts in which the slots of a shard are looked at, one every 50 ms.
@@ -47,6 +49,7 @@ pub(super) struct RollCalls {
     /// These would go on from the shelf here, if those who are absent were given up.
     pub(super) stranded: SlotSet,
     spares: Spares,
+    window: Window,
 }
 
 /// The call for one slot.
@@ -74,7 +77,7 @@ impl RollCalls {
         self.calls.clear();
     }
 
-    /// Looks at the next part of the slots.
+    /// Looks at the next part of the slots, as far as the one before is answered.
     pub(super) fn look(&mut self, slots: &mut Slots, around: &mut Around, losses: &mut Losses) {
         let roll = &around.context.members.roll;
         let has_all = roll.others.is_empty()
@@ -85,9 +88,13 @@ impl RollCalls {
         }
         self.present =
             roll.others.iter().copied().filter(|node| around.peers.reaches(*node)).collect();
-        let end = slots.seats.len().min(self.next + slots.seats.len().div_ceil(PARTS));
-        for place in self.next..end {
-            let slot = slots.slot_at(place);
+        let (now, part) = (around.context.now.moment, slots.seats.len().div_ceil(PARTS));
+        for _ in 0..part {
+            if self.window.open_at(now) > part * self.present.len() {
+                break;
+            }
+            let slot = slots.slot_at(self.next);
+            self.next = (self.next + 1) % slots.seats.len();
             self.spares.look(slots, around, slot);
             if self.is_wanted(slots, around, slot) {
                 self.ask(slots, around, slot);
@@ -97,7 +104,6 @@ impl RollCalls {
                 self.mark_stranded(slots, slot, false);
             }
         }
-        self.next = if end < slots.seats.len() { end } else { 0 };
     }
 
     /// Whether a slot may be without a leader, and it may fall to this node to go on with it.
@@ -149,6 +155,7 @@ impl RollCalls {
         let question = Word::WhatIsHeld(around.context.members.roll.digest);
         for node in self.present.iter().filter(|node| !call.has_answer_of(**node)) {
             around.peers.send(*node, Lane::Ordinary, question.message(slot, number_at(call.at)));
+            self.window.asked(now);
         }
     }
 
@@ -181,6 +188,7 @@ impl RollCalls {
                 around.peers.send(from, Lane::Ordinary, answer);
             }
             Word::Held(held) => {
+                self.window.answered(around.context.now.moment);
                 if let Some(call) = self.calls.get_mut(&slot)
                     && (number == number_at(call.at) || roll.unaware.contains(&from))
                     && call.has_begun
@@ -239,7 +247,7 @@ impl RollCalls {
 
 impl Call {
     fn counts(&self, now: Moment, footing: Footing) -> bool {
-        self.footing == footing && now < self.at + CALL
+        self.footing == footing && (!self.has_begun || now < self.at + CALL)
     }
 
     fn has_answer_of(&self, node: NodeId) -> bool {
