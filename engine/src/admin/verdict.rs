@@ -91,7 +91,7 @@ fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     } else if cluster.cluster.is_none() {
         format!(
             "{} has found no cluster: start the nodes that its --join names; if all of them say \
-             this, give each --expect N",
+             this and have no --expect, give each --expect N",
             cluster.seen_by
         )
     } else if lost > 0 && cluster.disk.is_some() {
@@ -110,10 +110,15 @@ fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     Some(Grade::Down.since(text))
 }
 
+/// The names of those who do not answer, and may come back.
+fn away(members: &[MemberStatus]) -> Vec<String> {
+    let states = [MemberState::Dead, MemberState::Suspect, MemberState::Stopped];
+    states.map(|state| state.names(members)).concat()
+}
+
 /// What brings slots back that are not served.
 fn remedy(members: &[MemberStatus]) -> String {
-    let states = [MemberState::Dead, MemberState::Suspect, MemberState::Stopped];
-    let away = states.map(|state| state.names(members)).concat();
+    let away = away(members);
     if away.is_empty() {
         return "they go on within some 15 s once all nodes are back under their names".to_owned();
     }
@@ -219,18 +224,21 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
         return cluster.disk.is_none().then(|| Grade::Ok.since(text));
     }
     let stopped = MemberState::Stopped.names(members);
-    let all_answer = !members.iter().any(|member| member.state.is_silent());
+    let away = away(members);
     let why = match cluster.nodes.len() {
         nodes if nodes + stopped.len() < copies as usize => {
-            let remedy = if all_answer { "; add a node, or lower --replicas" } else { "" };
+            let remedy = if away.is_empty() { "; add a node, or lower --replicas" } else { "" };
             format!("only {} there to hold them{remedy}", counted(nodes, "node is", "nodes are"))
         }
         nodes if nodes < copies as usize => {
             format!("more are made once {} back, or others join", names_and(&stopped, "is", "are"))
         }
-        _ if cluster.moves.total.slots_left > 0 || all_answer => "more are being made".to_owned(),
+        _ if cluster.moves.total.slots_left > 0 || away.is_empty() => "more are being made".into(),
         // They are not copied elsewhere for a restart.
-        _ => "more are made when all nodes are back, or after `--down-grace`".to_owned(),
+        _ => {
+            let who = names_and(&away, "is", "are");
+            format!("more are made once {who} back, or after `--down-grace`")
+        }
     };
     let text = format!("{} fewer live copies than the {copies} asked for", slots_have(count));
     let grade = if are_only_moving(cluster) { Grade::Ok } else { Grade::Degraded };

@@ -123,8 +123,8 @@ fn describe(survey: &RecoveryReply, out: &mut dyn Write) -> std::io::Result<()> 
     if *stranded > 0 {
         writeln!(
             out,
-            "{} lost most copies, and writes that only the dead had would be lost. Live nodes \
-             would go on with these:\n",
+            "{} lost most copies, or had an outage, and writes that only the dead had would be \
+             lost. Live nodes would go on with these:\n",
             counted(*stranded as usize, "slot has", "slots have"),
         )?;
         let mut table = Table::new(&["NODE", "SLOTS", "KEYS"]);

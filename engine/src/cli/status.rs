@@ -52,7 +52,9 @@ fn draw(survey: &Survey, coloured: bool, out: &mut dyn Write) -> std::io::Result
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
     writeln!(out, "members  {}", states(cluster))?;
     writeln!(out, "slots    {} of {} led", cluster.slots_served(), Slot::COUNT)?;
-    writeln!(out, "copies   {} asked for", cluster.copies)?;
+    if cluster.cluster.is_some() {
+        writeln!(out, "copies   {} asked for", cluster.copies)?;
+    }
     if let Some(disk) = &cluster.disk {
         let (log, free) = (bytes(disk.log_bytes), bytes(disk.free_bytes));
         writeln!(out, "disk     {log} of log in {}, {free} free", disk.directory)?;

@@ -41,7 +41,8 @@ fn what_is_lost_is_said_before_anybody_is_given_up() {
         text,
         "ben is dead\n\
          300 slots are served now\n\
-         16000 slots have lost most copies, and writes that only the dead had would be lost. Live \
+         16000 slots have lost most copies, or had an outage, \
+         and writes that only the dead had would be lost. Live \
          nodes would go on with these:\n\
          \n\
          NODE  SLOTS  KEYS\n\

@@ -125,6 +125,28 @@ fn who_stopped_to_come_back_is_awaited() {
     assert!(text.ends_with("\nben   stopped  -      -          -     -        -\n"), "{text}");
 }
 
+#[test]
+fn copies_wait_for_those_by_name_who_may_come_back() {
+    for (state, advice) in [
+        (MemberState::Stopped, "more are made once cleo is back, or after"),
+        (MemberState::Left, "more are being made"),
+    ] {
+        let mut status = healthy();
+        let mut third = status.members[1].clone();
+        (third.name, third.state) = ("cleo".into(), state);
+        status.members.push(third);
+        status.nodes[0].slots_short_of_copies = 5000;
+        let text = told(status);
+        assert!(text.contains(advice), "{text}");
+    }
+}
+
+#[test]
+fn a_node_without_a_cluster_tells_of_no_copies() {
+    let text = told(Status { cluster: None, ..healthy() });
+    assert!(!text.contains("asked for"), "{text}");
+}
+
 /// What it said last may be another's by now: no slot counts twice.
 #[test]
 fn of_a_node_that_does_not_answer_nothing_is_counted() {
