@@ -53,8 +53,18 @@ impl Node {
             let paused = if self.moves_paused() { PAUSED } else { "" };
             Some(missing + paused)
         } else {
-            None
+            self.first_copies()
         }
+    }
+
+    /// The founder that begins all slots lacks none, but keys written now would end with it.
+    fn first_copies(&self) -> Option<String> {
+        let is_founding = !self.was_ready && self.gossip.expect() > 1;
+        let can_copy = self.wish.placement.replicas() > 1 && !self.members.peers.is_empty();
+        (is_founding && can_copy && self.observed.sole > 0).then(|| {
+            let slots = counted(self.observed.sole as usize, "slot has", "slots have");
+            format!("{slots} no second copy yet")
+        })
     }
 
     /// Whom a roll call waits for, in words, if slots cannot go on without one.

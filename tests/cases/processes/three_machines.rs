@@ -92,6 +92,21 @@ fn a_fourth_machine_does_not_stand_in_for_one_of_the_first_three() {
 }
 
 #[test]
+fn what_the_first_machine_takes_once_it_is_ready_outlives_it() {
+    let site = Site::with_names();
+    let mut nodes = Vec::from([0, 1, 2].map(|at| site.start(at)));
+    all_say(&nodes[..1], READY);
+    let keys: Vec<_> = (0..50).map(|number| format!("key{number}")).collect();
+    site.says(&format!("redis-cli -h db1 -p 7379 -a PASSWORD MSET {} v", keys.join(" v ")), "OK");
+    nodes.remove(0);
+    // A slot that has two copies so far waits for the dead.
+    let recover = line("piccolo status").replace("status --check", "recover --yes");
+    let count = format!("redis-cli -h db2 -p 7379 -a PASSWORD --no-raw EXISTS {}", keys.join(" "));
+    let said = site.says(&format!("sh -c '{recover}; \"$@\"' sh {count}"), "(integer) ");
+    assert!(said.contains("(integer) 50"), "{said}");
+}
+
+#[test]
 fn a_machine_that_was_tried_alone_is_not_called_well_beside_another() {
     let site = Site::with_names();
     let alone = |at: usize| {
