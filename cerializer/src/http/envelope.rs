@@ -115,6 +115,7 @@ fn verbatim_field(lead: &str, bytes: &[u8], to: &mut Vec<u8>) {
 
 /// Whether it is ASCII that needs no escape. It never stops early, so that the compiler looks at
 /// many bytes at once.
+#[expect(clippy::needless_bitwise_bool, reason = "a branch would take one byte at a time")]
 fn is_verbatim(bytes: &[u8]) -> bool {
     let is_plain = |byte: u8| (0x20..0x80).contains(&byte) & (byte != b'"') & (byte != b'\\');
     bytes.iter().fold(true, |all, byte| all & is_plain(*byte))
