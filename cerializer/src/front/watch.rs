@@ -1,9 +1,11 @@
 //! `GET /v1/watch`: changes as server-sent events.
 //!
 //! The nodes are watched once for each database ([`feeds`]). What they tell is kept for a while
-//! ([`backlog`]), and each client has nothing but its place in that ([`subscriber`]).
+//! ([`backlog`]), and each client has nothing but its place in that ([`subscriber`]). One that has
+//! taken all sleeps until there is something for its prefix ([`bells`]).
 
 mod backlog;
+mod bells;
 pub(super) mod feeds;
 mod subscriber;
 

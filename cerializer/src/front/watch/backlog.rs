@@ -1,9 +1,11 @@
 //! The latest events of a database, written once for all its clients.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use piccolo_client::watch::{Cause, Notice};
 
+use super::bells::Bells;
 use crate::http::event::{self, EventId, Reset};
 use crate::http::problem::Problem;
 
@@ -15,6 +17,7 @@ pub(super) struct Backlog {
     /// Events that are kept no more.
     dropped: u64,
     bytes: usize,
+    pub(super) bells: RefCell<Bells>,
     pub(super) is_ready: bool,
     /// Why no more will come.
     pub(super) problem: Option<Problem>,
@@ -28,6 +31,13 @@ pub(super) enum Kept {
 }
 
 impl Kept {
+    pub(super) fn is_for(&self, prefix: &[u8]) -> bool {
+        match self {
+            Self::Change { key, .. } => key.starts_with(prefix),
+            Self::Reset(_) => true,
+        }
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Self::Change { key, text } => size_of::<Self>() + key.len() + text.len(),
@@ -65,8 +75,17 @@ impl Backlog {
                 Kept::Change { key: change.key.into(), text: text.into() }
             }
         };
+        match &kept {
+            Kept::Change { key, .. } => self.bells.borrow_mut().ring(key, self.end()),
+            Kept::Reset(_) => self.bells.borrow_mut().ring_all(self.end()),
+        }
         self.bytes += kept.bytes();
         self.events.push_back(kept);
+    }
+
+    pub(super) fn close(&mut self, why: Problem) {
+        self.problem = Some(why);
+        self.bells.borrow_mut().ring_all(self.end());
     }
 
     pub(super) fn trim(&mut self, bytes_max: usize) {

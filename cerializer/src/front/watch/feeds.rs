@@ -63,7 +63,7 @@ impl Feeds {
     /// Ends every stream.
     pub(in crate::front) fn stop(&self) {
         for backlog in self.backlogs.borrow().values() {
-            backlog.send_modify(|all| all.problem = Some(Problem::new(Kind::Busy, "stopping")));
+            backlog.send_modify(|backlog| backlog.close(Problem::new(Kind::Busy, "stopping")));
         }
     }
 
@@ -105,7 +105,7 @@ impl Feeds {
         let feeds = Rc::clone(self);
         tokio::task::spawn_local(async move {
             let problem = feeds.fill(&backlog, lots).await;
-            backlog.send_modify(|backlog| backlog.problem = Some(problem));
+            backlog.send_modify(|backlog| backlog.close(problem));
             feeds.backlogs.borrow_mut().remove(&database);
         });
         Ok(first)

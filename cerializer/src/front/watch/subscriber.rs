@@ -52,25 +52,38 @@ impl Subscriber {
         let (end, mut is_last) = (stopwatch().saturating_add(span), false);
         while client.send(Ok(piece.into())).await.is_ok() && !is_last {
             let silence = self.silence_max.min(end.saturating_sub(stopwatch()));
-            (piece, is_last) = match tokio::time::timeout(silence, self.next_piece()).await {
-                Ok(Ok(events)) => (events, stopwatch() >= end),
-                Ok(Err(last_words)) => (last_words, true),
-                Err(_) => (event::progress(self.id()), stopwatch() >= end),
+            self.wait_for_events(silence).await;
+            (piece, is_last) = match self.next_piece() {
+                Ok(piece) => (piece, stopwatch() >= end),
+                Err(last_words) => (last_words, true),
             };
         }
     }
 
-    /// Waits for events, or for why none will come.
-    async fn next_piece(&mut self) -> Result<Vec<u8>, Vec<u8>> {
-        loop {
-            let events = self.take_events();
-            if !events.is_empty() {
-                return Ok(events);
+    /// Passes over the events of others until one is for it, the feed ends, or `limit` is over.
+    async fn wait_for_events(&mut self, limit: Duration) {
+        let mut bell = {
+            let backlog = self.backlog.borrow();
+            let Some(events) = backlog.after(self.number) else { return };
+            self.number += events.take_while(|kept| !kept.is_for(&self.prefix)).count() as u64;
+            if self.number < backlog.end() || backlog.problem.is_some() {
+                return;
             }
-            if let Some(problem) = &self.backlog.borrow().problem {
-                return Err(event::problem(problem));
-            }
-            self.backlog.changed().await.map_err(|_| event::progress(self.id()))?;
+            backlog.bells.borrow_mut().hang(&self.prefix)
+        };
+        let _rung_or_not = tokio::time::timeout(limit, bell.changed()).await;
+        let backlog = self.backlog.borrow();
+        let rung = backlog.bells.borrow_mut().take_down(&self.prefix, bell);
+        self.number = rung.unwrap_or_else(|| backlog.end());
+    }
+
+    /// Events, or else its place, or why no more will come.
+    fn next_piece(&mut self) -> Result<Vec<u8>, Vec<u8>> {
+        let events = self.take_events();
+        match &self.backlog.borrow().problem {
+            _ if !events.is_empty() => Ok(events),
+            Some(problem) => Err(event::problem(problem)),
+            None => Ok(event::progress(self.id())),
         }
     }
 
@@ -86,7 +99,7 @@ impl Subscriber {
         {
             self.number += 1;
             match kept {
-                Kept::Change { key, text } if key.starts_with(&self.prefix) => {
+                Kept::Change { text, .. } if kept.is_for(&self.prefix) => {
                     self.feeds.metrics.events.inc();
                     piece.extend_from_slice(text);
                 }
