@@ -224,5 +224,6 @@ struct Edit {
     clear @2 :Void;            # no key of the database is left in the slot
     delete @3 :Void;
     put @4 :Entry;
+    untold @5 :Void;           # any keys of the database may have changed in the slot
   }
 }

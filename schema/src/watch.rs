@@ -66,7 +66,7 @@ pub struct Step {
 pub struct Edit {
     /// Of the key.
     pub database: Database,
-    /// Empty for [`EditKind::Clear`].
+    /// Of a put or a delete.
     pub key: Vec<u8>,
     /// What is left.
     pub kind: EditKind,
@@ -81,6 +81,8 @@ pub enum EditKind {
     Delete,
     /// The database was emptied in this slot.
     Clear,
+    /// Any keys of the database may have changed in this slot: it was too much to tell.
+    Untold,
 }
 
 /// What a key holds.
@@ -97,13 +99,14 @@ pub struct Stored {
 }
 
 impl Poll {
-    /// `step` with the edits that are asked for.
-    pub fn part_of(&self, step: &Step) -> Step {
+    /// `step` with the edits that are asked for, unless the database has no keys in its slot.
+    pub fn part_of(&self, step: &Step) -> Option<Step> {
         let is_wanted = |edit: &&Edit| {
-            edit.database == self.database
-                && (edit.kind == EditKind::Clear || edit.key.starts_with(&self.prefix))
+            let is_of_all = matches!(edit.kind, EditKind::Clear | EditKind::Untold);
+            edit.database == self.database && (is_of_all || edit.key.starts_with(&self.prefix))
         };
-        Step { edits: step.edits.iter().filter(is_wanted).cloned().collect(), ..*step }
+        let edits = step.edits.iter().filter(is_wanted).cloned().collect();
+        self.database.slot().is_none_or(|only| only == step.slot).then_some(Step { edits, ..*step })
     }
 }
 
@@ -119,7 +122,7 @@ impl Edit {
     pub fn bytes(&self) -> usize {
         let stored = match &self.kind {
             EditKind::Put(stored) => stored.value.as_ref().map_or(0, Vec::len) + stored.meta.len(),
-            EditKind::Delete | EditKind::Clear => 0,
+            EditKind::Delete | EditKind::Clear | EditKind::Untold => 0,
         };
         size_of::<Self>() + self.key.len() + stored
     }

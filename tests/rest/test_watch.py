@@ -1,6 +1,7 @@
 """What /v1/watch tells, to whom, and how it ends."""
 
 import contextlib
+import itertools
 import os
 
 import pytest
@@ -43,6 +44,16 @@ def test_every_kind_of_change_is_told_by_what_it_leaves(rest, node, database):
             assert sorted(brief(next(events)) for _ in told) == told
 
 
+@pytest.mark.parametrize(("key_bytes", "value_bytes"), [(4000, 1), (4, 4000)])
+def test_a_change_too_large_to_tell_resets_its_database_alone(rest, node, key_bytes, value_bytes):
+    pairs = [(f"{{k}}{number:0{key_bytes}}", bytes(value_bytes)) for number in range(2200)]
+    with watching(rest) as other, watching(rest, "/v1/db/1/watch?prefix=%7Bk") as events:
+        node.connect().call_all([("SELECT", 1), ("MSET", *itertools.chain(*pairs))])
+        assert brief(next(events)) == ("reset", "gap")
+        rest.put("k", "v")
+        assert brief(next(other)) == ("put", "k", "v")
+
+
 def test_a_client_goes_on_where_it_was_or_is_told_where_to_read(rest, node):
     with watching(rest) as events:
         rest.put("k", "1", Content_Type="a/b")
@@ -64,12 +75,15 @@ def test_who_is_too_slow_is_told_so_and_holds_nobody_up(node):
     # In JSON each of these bytes takes six: 60 MB in all.
     writes, redis = [("SET", "k", bytes(4000))] * 100, node.connect()
     with Gateway(node, f"--body-timeout={PATIENCE}") as rest:
-        with watching(rest) as slow, watching(rest) as quick:
+        of_others = watching(rest, "/v1/watch?prefix=other")
+        with watching(rest) as slow, watching(rest) as quick, of_others as idle:
             for _ in range(25):
                 assert {next(quick).name for _ in redis.call_all(writes)} == {"put"}
             assert next(brief(one) for one in slow if one.name != "put") == ("reset", "too-slow")
             rest.put("k", "later")
             assert brief(next(slow)) == ("put", "k", "later")
+            rest.put("other", "v")
+            assert brief(next(idle)) == ("put", "other", "v")
         assert metric(rest, 'resets_total{reason="too-slow"}') == 1
         assert rest.resident_bytes_peak() < 200 * MIB
 

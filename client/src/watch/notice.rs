@@ -32,6 +32,6 @@ pub struct Change {
 pub enum Cause {
     /// The database was emptied.
     Flushed,
-    /// No node has them any more: the watcher was too slow, or copies of keys were lost.
+    /// No node has them: the watcher was too slow, a change too large, or copies were lost.
     Gap,
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Era, Slot, Version};
 use piccolo_schema::watch::{EditKind, Step};
 
@@ -25,6 +26,7 @@ const UNKNOWN: (Era, Version) = (Era(0), Version::ZERO);
 /// Where each slot stands for one watcher.
 #[derive(Debug)]
 pub(super) struct Order {
+    database: Database,
     stands: Vec<(Era, Version)>,
     /// Steps that wait, by slot, beginning and end, with the tick at which they came.
     early: BTreeMap<(Slot, Version, Version), (Step, u64)>,
@@ -44,8 +46,9 @@ struct Break {
 }
 
 impl Order {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(database: Database) -> Self {
         Self {
+            database,
             stands: vec![UNKNOWN; usize::from(Slot::COUNT)],
             early: BTreeMap::new(),
             early_bytes: 0,
@@ -91,6 +94,7 @@ impl Order {
                 EditKind::Put(stored) => Some(stored),
                 EditKind::Delete => None,
                 EditKind::Clear => return self.leap(Cause::Flushed),
+                EditKind::Untold => return self.leap(Cause::Gap),
             };
             if self.pause.is_none() {
                 let change = Change { key: edit.key, version: step.to.packed(), stored };
@@ -130,12 +134,19 @@ impl Order {
         }
     }
 
+    fn knows_all_slots(&self) -> bool {
+        match self.database.slot() {
+            Some(only) => self.stands[only.index()] != UNKNOWN,
+            None => !self.stands.contains(&UNKNOWN),
+        }
+    }
+
     /// A round is over. `is_behind`: some node has more to say than it has said.
     pub(super) fn end_round(&mut self, is_behind: bool) {
         self.ticks += if is_behind { 1 } else { ROUND_TICKS };
         let is_late = |since: u64| self.ticks - since >= PATIENCE_TICKS;
         if let Some(Break { cause, began, leapt }) = self.pause {
-            let is_calm = self.ticks - leapt >= CALM_TICKS && !self.stands.contains(&UNKNOWN);
+            let is_calm = self.ticks - leapt >= CALM_TICKS && self.knows_all_slots();
             if is_calm || is_late(began) {
                 self.pause = None;
                 self.notices.push_back(cause.map_or(Notice::Ready, Notice::Reset));
@@ -148,7 +159,6 @@ impl Order {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::database::Database;
     use piccolo_schema::watch::Edit;
     use proptest::prelude::*;
 
@@ -168,7 +178,7 @@ mod tests {
 
     /// Every slot stands at 1.
     fn ready() -> Order {
-        let mut order = Order::new();
+        let mut order = Order::new(Database::FIRST);
         Slot::all().for_each(|slot| order.take(step(slot, 1)));
         assert_eq!(told_in_the_end(&mut order), [Notice::Ready]);
         order
@@ -195,6 +205,15 @@ mod tests {
             }
             prop_assert_eq!(told.last() == Some(&Notice::Reset(Cause::Gap)), has_gap);
         }
+    }
+
+    #[test]
+    fn a_whole_database_is_ready_once_its_one_slot_is_heard_of() {
+        let database = Database::new(16).unwrap();
+        let mut order = Order::new(database);
+        order.take(step(database.home(b""), 1));
+        (0..CALM_TICKS / ROUND_TICKS).for_each(|_| order.end_round(false));
+        assert_eq!(order.notices, [Notice::Ready]);
     }
 
     #[test]

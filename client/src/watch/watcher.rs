@@ -64,7 +64,7 @@ impl Watcher {
             resting: BTreeMap::new(),
             members: BTreeMap::new(),
             are_members_stale: false,
-            order: Order::new(),
+            order: Order::new(database),
             trouble: "no address was given".to_owned(),
             failure: None,
         };

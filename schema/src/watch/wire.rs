@@ -120,6 +120,7 @@ fn put_edit(mut to: wire::edit::Builder<'_>, edit: &Edit) {
     to.set_key(&edit.key);
     match &edit.kind {
         EditKind::Clear => to.set_clear(()),
+        EditKind::Untold => to.set_untold(()),
         EditKind::Delete => to.set_delete(()),
         EditKind::Put(stored) => {
             let mut entry = to.init_put();
@@ -153,7 +154,8 @@ fn read_step(step: wire::step::Reader<'_>) -> Result<Step, Malformed> {
 fn read_edit(edit: wire::edit::Reader<'_>) -> Result<Edit, Malformed> {
     let kind = match edit.which() {
         // What a later version does to keys is not passed over: the watcher has to read anew.
-        Ok(wire::edit::Clear(())) | Err(_) => EditKind::Clear,
+        Ok(wire::edit::Untold(())) | Err(_) => EditKind::Untold,
+        Ok(wire::edit::Clear(())) => EditKind::Clear,
         Ok(wire::edit::Delete(())) => EditKind::Delete,
         Ok(wire::edit::Put(entry)) => {
             let entry = entry?;
@@ -190,7 +192,7 @@ mod tests {
             let (database, node) = (Database::new(17).unwrap(), NodeId(u128::from(number) << 9));
             let expires_at_ms = Some(number);
             let stored = Stored { value, value_bytes: 7, meta: key.clone(), expires_at_ms };
-            let edits = [EditKind::Put(stored), EditKind::Delete, EditKind::Clear];
+            let edits = [EditKind::Put(stored), EditKind::Delete, EditKind::Clear, EditKind::Untold];
             let edits = edits.map(|kind| Edit { database, key: key.clone(), kind }).into();
             let [from, to] = [number - 1, number].map(Version::unpacked);
             let steps = vec![Step { slot: Slot::of_hash(9), era: Era(number), from, to, edits }];

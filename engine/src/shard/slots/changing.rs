@@ -107,6 +107,9 @@ impl Slots {
         records: &Records,
     ) -> Result<(), NotARecord> {
         let (slot, seat) = (self.slot_at(place), &mut self.seats[place]);
+        if let Some(history) = &mut self.feed.history {
+            history.take_values(slot, &seat.table);
+        }
         seat.table.change(&mut context.counters.tally, slot, |table| {
             apply(table, context.hasher, records, &mut self.graves)
         })?;

@@ -18,7 +18,7 @@ use super::seat::Seat;
 use super::share::Share;
 use crate::disk::stand::Stand;
 use crate::shard::context::Context;
-use crate::store::KeyHasher;
+use crate::store::{KeyHasher, Tables};
 use recent::Recent;
 
 /// Bytes of committed steps that the shards of a node keep together, and of those that wait for it.
@@ -49,9 +49,16 @@ struct Trail {
     is_told: bool,
     /// Steps from there on, not known to be committed.
     waiting: VecDeque<Step>,
+    /// The last of them only names its keys. A follower hears of a commit with the next change,
+    /// which may never come: it has no room to keep a value of every slot twice until then.
+    lacks_values: bool,
 }
 
 impl Trail {
+    fn new(stand: Stand) -> Self {
+        Self { stand, is_told: false, waiting: VecDeque::new(), lacks_values: false }
+    }
+
     /// A step in which no key changes.
     fn idle_step(&self, slot: Slot, to: Version) -> Step {
         Step { slot, era: self.stand.era, from: self.stand.last, to, edits: Vec::new() }
@@ -79,10 +86,9 @@ impl History {
         let Some(group) = seat.group.as_ref().filter(|_| to > Version::ZERO) else {
             return self.begin_trail(place, None);
         };
-        // A follower hears of a commit only with the next change: it must leave room for leaders.
-        let room = if group.is_leader() { self.bytes_max } else { self.bytes_max / 2 };
-        let room = room.saturating_sub(self.waiting_bytes).min(self.bytes_max / 4);
-        let edits = records.and_then(|records| edits::of(records, &seat.table, self.hasher, room));
+        let named = records.and_then(|records| edits::named(records, self.step_bytes_max()));
+        let lacks_values = named.is_some();
+        let edits = named.or_else(|| edits::unnamed(records?));
         let era = group.era();
         let trail = self.trails[place].as_mut().filter(|trail| trail.stand.era == era);
         let (Some(trail), Some(edits)) = (trail, edits) else {
@@ -92,13 +98,46 @@ impl History {
         let step = Step { slot, era, from, to, edits };
         self.waiting_bytes += step.bytes();
         trail.waiting.push_back(step);
+        trail.lacks_values = lacks_values;
+        if group.is_leader() {
+            self.take_values(slot, &seat.table);
+        }
+        // Followers leave room for leaders.
+        let room = if group.is_leader() { self.bytes_max } else { self.bytes_max / 2 };
+        if self.waiting_bytes > room {
+            self.begin_trail(place, Some(Stand { era, last: to }));
+        }
+    }
+
+    /// Completes the last step of a replica, whose `tables` are still as that has left them.
+    #[inline(never)]
+    pub(super) fn take_values(&mut self, slot: Slot, tables: &Tables) {
+        let room = self.step_bytes_max();
+        if let Some(trail) = &mut self.trails[self.share.place(slot)]
+            && std::mem::take(&mut trail.lacks_values)
+            && let Some(step) = trail.waiting.back_mut()
+        {
+            self.waiting_bytes -= step.bytes();
+            edits::fill(&mut step.edits, tables, self.hasher, room);
+            self.waiting_bytes += step.bytes();
+        }
+    }
+
+    fn step_bytes_max(&self) -> usize {
+        self.bytes_max / 4
     }
 
     /// Tells what is `committed` of a replica, all of whose changes up to `held` were noted.
-    pub(super) fn release(&mut self, slot: Slot, held: Stand, committed: Version) {
+    pub(super) fn release(&mut self, slot: Slot, held: Stand, committed: Version, seat: &Seat) {
         let (place, committed) = (self.share.place(slot), committed.min(held.last));
         if self.trails[place].as_ref().is_none_or(|trail| trail.stand.era != held.era) {
             self.begin_trail(place, Some(held));
+        }
+        let last = self.trails[place].as_ref().and_then(|trail| trail.waiting.back());
+        // Who has come to lead changes its tables without notice.
+        let is_leader = seat.group.as_ref().is_some_and(|group| group.is_leader());
+        if last.is_some_and(|step| is_leader || step.to <= committed) {
+            self.take_values(slot, &seat.table);
         }
         let trail = self.trails[place].as_mut();
         let Some(trail) = trail.filter(|trail| trail.stand.last <= committed) else { return };
@@ -116,8 +155,7 @@ impl History {
     }
 
     fn begin_trail(&mut self, place: usize, stand: Option<Stand>) {
-        let trail = stand.map(|stand| Trail { stand, is_told: false, waiting: VecDeque::new() });
-        if let Some(broken) = std::mem::replace(&mut self.trails[place], trail) {
+        if let Some(broken) = std::mem::replace(&mut self.trails[place], stand.map(Trail::new)) {
             self.waiting_bytes -= broken.waiting.iter().map(Step::bytes).sum::<usize>();
         }
     }
@@ -131,7 +169,7 @@ impl History {
         if !self.recent.reaches(cursor) {
             let stands = self.share.slots().zip(&self.trails).filter_map(|(slot, trail)| {
                 let trail = trail.as_ref().filter(|trail| trail.is_told)?;
-                Some(trail.idle_step(slot, trail.stand.last))
+                poll.part_of(&trail.idle_step(slot, trail.stand.last))
             });
             news.steps.extend(stands);
         }

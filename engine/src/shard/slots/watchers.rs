@@ -61,7 +61,8 @@ impl Slots {
             (&mut self.feed.history, &seat.group, seat.stand())
         {
             let synced = self.feed.disk.as_ref().and_then(|disk| disk.journal.synced_until(slot));
-            history.release(slot, held, group.committed().min(synced.unwrap_or(held.last)));
+            let committed = group.committed().min(synced.unwrap_or(held.last));
+            history.release(slot, held, committed, seat);
         }
     }
 }

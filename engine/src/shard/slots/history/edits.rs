@@ -8,18 +8,13 @@ use piccolo_schema::watch::{Edit, EditKind, Stored, TOLD_VALUE_BYTES_MAX};
 
 use crate::store::{KeyHasher, Tables, record};
 
-/// What `records` have left in `tables`, unless that takes more than `room` bytes.
-pub(super) fn of(
-    mut records: &[u8],
-    tables: &Tables,
-    hasher: KeyHasher,
-    mut room: usize,
-) -> Option<Vec<Edit>> {
+/// The keys of `records`, each still untold, unless they take more than `room` bytes.
+pub(super) fn named(mut records: &[u8], mut room: usize) -> Option<Vec<Edit>> {
     let (mut edits, mut seen) = (Vec::with_capacity(1), BTreeSet::new());
     while let Some((database, record)) = record::take_next(&mut records).ok()? {
         let (key, is_alone) = (record.key(), edits.is_empty() && records.is_empty());
         if is_alone || seen.insert((database, key)) {
-            let kind = key.map_or(EditKind::Clear, |key| left_of(tables, hasher, database, key));
+            let kind = if key.is_some() { EditKind::Untold } else { EditKind::Clear };
             let edit = Edit { database, key: key.unwrap_or_default().to_vec(), kind };
             room = room.checked_sub(edit.bytes())?;
             edits.push(edit);
@@ -27,6 +22,34 @@ pub(super) fn of(
     }
     edits.shrink_to_fit();
     Some(edits)
+}
+
+/// Tells what `tables` hold of the [`named`] keys. If that takes more than `room` bytes, only their
+/// databases stay.
+pub(super) fn fill(edits: &mut Vec<Edit>, tables: &Tables, hasher: KeyHasher, room: usize) {
+    let left = edits.iter_mut().try_fold(room, |room, edit| {
+        if edit.kind == EditKind::Untold {
+            edit.kind = left_of(tables, hasher, edit.database, &edit.key);
+        }
+        room.checked_sub(edit.bytes())
+    });
+    if left.is_none() {
+        *edits = untold(edits.iter().map(|edit| edit.database).collect());
+    }
+}
+
+/// Only the databases of `records`: watchers of others have missed nothing.
+pub(super) fn unnamed(mut records: &[u8]) -> Option<Vec<Edit>> {
+    let mut databases = BTreeSet::new();
+    while let Some((database, _)) = record::take_next(&mut records).ok()? {
+        databases.insert(database);
+    }
+    Some(untold(databases))
+}
+
+fn untold(databases: BTreeSet<Database>) -> Vec<Edit> {
+    let edit = |database| Edit { database, key: Vec::new(), kind: EditKind::Untold };
+    databases.into_iter().map(edit).collect()
 }
 
 fn left_of(tables: &Tables, hasher: KeyHasher, database: Database, key: &[u8]) -> EditKind {

@@ -52,7 +52,7 @@ impl Recent {
                 return;
             }
             bytes += step.bytes();
-            news.steps.push(poll.part_of(step));
+            news.steps.extend(poll.part_of(step));
             news.cursor += 1;
         }
     }

@@ -1,15 +1,19 @@
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_ring::group::ANY_RING;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Term};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, SlotMessage};
 use piccolo_schema::time::Now;
+use piccolo_schema::watch::EditKind;
 
 use super::*;
 use crate::disk::message::DiskNews;
 use crate::disk::{DiskSettings, SyncPolicy};
 use crate::shard::testing::{alone, connect, leader, say};
 use crate::shard::{Control, Shard};
+use crate::store::Entry;
 use crate::store::record::Record;
 
 /// A shard, and somebody who polls it.
@@ -35,12 +39,20 @@ impl Watched {
         follower
     }
 
-    /// From where, to where, and with how many edits.
-    fn steps(&mut self) -> Vec<(u64, u64, usize)> {
+    fn news(&mut self) -> News {
         let frame = self.shard.slots.answer_poll(&self.shard.around.context, &self.poll);
         let news = News::read(&frame).unwrap().unwrap();
         self.poll.cursors = vec![news.cursor];
-        news.steps.iter().map(|step| (step.from.seq, step.to.seq, step.edits.len())).collect()
+        news
+    }
+
+    /// From where, to where, and with how many edits.
+    fn steps(&mut self) -> Vec<(u64, u64, usize)> {
+        self.news()
+            .steps
+            .iter()
+            .map(|step| (step.from.seq, step.to.seq, step.edits.len()))
+            .collect()
     }
 
     fn hear(&mut self, term: Term, body: Body) {
@@ -65,8 +77,12 @@ fn at(term: u32, seq: u64) -> Version {
 }
 
 fn deletion() -> ChangeKind {
+    data(&Record::Delete(b"k"))
+}
+
+fn data(record: &Record<'_>) -> ChangeKind {
     let mut records = Vec::new();
-    Record::Delete(b"k").write(&mut records);
+    record.write(&mut records);
     ChangeKind::Data(records.into())
 }
 
@@ -77,6 +93,33 @@ fn the_last_change_of_a_lost_leader_is_told_once_the_next_has_committed_it() {
     assert_eq!(follower.steps(), []);
     follower.append(at(1, 6), at(2, 7), at(2, 7), ChangeKind::Empty);
     assert_eq!(follower.steps(), [(5, 6, 1), (6, 7, 0)]);
+}
+
+#[test]
+fn a_follower_keeps_no_value_twice_while_its_slot_rests_and_tells_each_as_it_was() {
+    let (mut follower, values) = (Watched::follower(), [[6; 3000], [7; 3000]]);
+    for (seq, value) in (6..).zip(&values) {
+        let (prev, version) = (at(1, seq - 1), at(1, seq));
+        let entry = Entry { key: b"k", value, meta: b"", expires: None, version };
+        follower.append(prev, version, prev, data(&Record::Put(entry)));
+        let history = follower.shard.slots.feed.history.as_ref().unwrap();
+        assert!(history.waiting_bytes < 256, "{}", history.waiting_bytes);
+    }
+    follower.append(at(1, 7), at(2, 8), at(2, 8), ChangeKind::Empty);
+    let edits = follower.news().steps.into_iter().flat_map(|step| step.edits);
+    let told = edits.map(|edit| match edit.kind {
+        EditKind::Put(stored) => stored.value.unwrap(),
+        other => panic!("{other:?}"),
+    });
+    assert!(told.eq(values));
+}
+
+#[test]
+fn the_watcher_of_a_whole_database_hears_of_its_slot_alone() {
+    let poll = Poll { database: Database::new(16).unwrap(), ..Poll::default() };
+    let mut watched = Watched { shard: leader(Now::default()), poll };
+    let slots: BTreeSet<_> = watched.news().steps.iter().map(|step| step.slot).collect();
+    assert!(slots.into_iter().eq(watched.poll.database.slot()));
 }
 
 #[test]
