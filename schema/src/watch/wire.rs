@@ -192,7 +192,8 @@ mod tests {
             let (database, node) = (Database::new(17).unwrap(), NodeId(u128::from(number) << 9));
             let expires_at_ms = Some(number);
             let stored = Stored { value, value_bytes: 7, meta: key.clone(), expires_at_ms };
-            let edits = [EditKind::Put(stored), EditKind::Delete, EditKind::Clear, EditKind::Untold];
+            let put = EditKind::Put(stored);
+            let edits = [put, EditKind::Delete, EditKind::Clear, EditKind::Untold];
             let edits = edits.map(|kind| Edit { database, key: key.clone(), kind }).into();
             let [from, to] = [number - 1, number].map(Version::unpacked);
             let steps = vec![Step { slot: Slot::of_hash(9), era: Era(number), from, to, edits }];
