@@ -34,7 +34,8 @@ function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
   };
   show("totals", Object.entries(totals).map((one) => html("div", { class: "card" }, fact(one))));
   show("rate", chart(samples, { rate: "\u2014 all nodes" }, count));
-  show("latency", chart(samples, { p99: "\u2014 p99", p50: "\u00b7\u00b7\u00b7 p50" }, latency));
+  const orIdle = (micros) => (micros ? latency(micros) : "idle");
+  show("latency", chart(samples, { p99: "\u2014 p99", p50: "\u00b7\u00b7\u00b7 p50" }, orIdle));
 }
 
 function drawMembers({ cluster, members, present, next }, chosen) {

@@ -96,8 +96,7 @@ impl Child {
             // Ctrl-C goes to a whole group: the nodes hear it from us, once.
             .process_group(0);
         for (variable, _) in std::env::vars_os() {
-            let name = variable.to_string_lossy();
-            if name.starts_with("PICCOLO_") || name.starts_with("CERIALIZER_") {
+            if is_withheld(&variable.to_string_lossy()) {
                 command.env_remove(&variable);
             }
         }
@@ -197,6 +196,12 @@ fn show(output: impl Read, name: &str, is_hushed: &AtomicBool) -> bool {
     }
 }
 
+/// Settings would upset the plan, but for the web pages that may ask.
+fn is_withheld(variable: &str) -> bool {
+    let is_setting = variable.starts_with("PICCOLO_") || variable.starts_with("CERIALIZER_");
+    is_setting && variable != "CERIALIZER_CORS_ORIGINS"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -212,5 +217,11 @@ mod tests {
         assert_eq!(told(b""), plain);
         assert_eq!(told(b"so long\n"), format!("{plain}: its last words are above"));
         assert_eq!(told(b"so lo"), format!("{plain}: its last words are above"));
+    }
+
+    #[test]
+    fn of_all_settings_only_the_origins_are_passed_on() {
+        let variables = ["PICCOLO_JOIN", "CERIALIZER_TOKEN", "CERIALIZER_CORS_ORIGINS", "PATH"];
+        assert_eq!(variables.map(is_withheld), [true, true, false, false]);
     }
 }
