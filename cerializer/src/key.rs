@@ -13,18 +13,13 @@ pub struct Key<'a> {
     pub name: &'a [u8],
 }
 
-impl<'a> Key<'a> {
+impl Key<'_> {
     /// For a request that is about no key.
-    pub const NONE: Self = Self::in_first(b"");
+    pub const NONE: Self = Self::none_of(Database::FIRST);
 
     /// For a request that is about all keys of a database.
     pub const fn none_of(database: Database) -> Self {
         Self { database, name: b"" }
-    }
-
-    /// One of database 0.
-    pub const fn in_first(name: &'a [u8]) -> Self {
-        Self { database: Database::FIRST, name }
     }
 
     /// Where it lies.

@@ -44,5 +44,16 @@ const heard = ([open, token]) =>
     events.addEventListener("put", ({ data }) => resolve(JSON.parse(data).value));
   });
 assert.equal(await page.evaluate(heard, [open, token]), "news");
+
+// The guide's example keeps a copy.
+const headers = { Authorization: `Bearer ${token}` };
+const command = (...words) => fetch(open, { method: "POST", headers, body: JSON.stringify(words) });
+await command("SET", "flags/old", "1");
+await page.addScriptTag({ content: process.env.EXAMPLE.replace(/<\/?script>/g, "") });
+await page.waitForFunction(() => flags.get("flags/old") === "1");
+await command("DEL", "flags/old");
+await command("SET", "flags/new", "2");
+await page.waitForFunction(() => String([...flags]) === "flags/new,2");
+
 await assert.rejects(tagOfPut(open, closed), /Failed to fetch/);
 await browser.close();

@@ -98,3 +98,21 @@ def test_memory_does_not_grow_with_what_passes(rest, node):
     is_same = rest.get("long").body == value
     print(f"and a value of 64 MiB: {rest.resident_bytes_peak() // MIB} MiB")
     assert is_same and rest.resident_bytes_peak() < MEMORY_BYTES_MAX
+
+
+def test_what_is_no_ndjson_is_told_what_it_is(rest):
+    for body, cause in [
+        (b"[" + LINE + b"]", "an array"),
+        (b"\xef\xbb\xbf[\n", "an array"),
+        (b"--boundary\r\n" + LINE, "a form"),
+        (LINE.strip() * 2, "curl -d"),
+        (rb'{"key":"a","value":"\ud83d"}', "surrogate"),
+    ]:
+        detail = rest.ask("POST", "/v1/bulk", body).json["detail"]
+        assert cause in detail and "lines before" not in detail
+
+
+def test_lines_that_have_expired_are_counted(rest):
+    lines = LINE + b'{"key":"a","value":"2","expires_at_ms":1700000000000}'
+    assert rest.ask("POST", "/v1/bulk", lines).json == {"imported": 2, "kept": 0, "expired": 1}
+    assert rest.get("a").status == 404

@@ -23,6 +23,10 @@ BODIES = {
     ("POST", "/pipeline"): [["PING"], ["GET"]],
     ("POST", "/multi-exec"): [["PING"]],
 }
+BODIES |= {
+    (method, "/v1/db/{database}" + path.removeprefix("/v1").rstrip("/")): body
+    for (method, path), body in BODIES.items()
+}
 
 
 def closed(part):
@@ -49,7 +53,7 @@ class Contract:
     def ask(self, rest, method, path, key="k", query=None, **more):
         query = query or ("op=append" if method == "POST" and "{key}" in path else "")
         query = query or ("for=1ms" if path.endswith("/watch") else "")
-        more.setdefault("body", BODIES.get((method, path.replace("/db/{database}", ""))))
+        more.setdefault("body", BODIES.get((method, path)))
         answer = rest.ask(method, f"{path.format(key=key, database=0)}?{query}", **more)
         response = self.responses[method, path].get(str(answer.status))
         assert response, f"{method} {path} is not described with {answer}"

@@ -15,6 +15,7 @@ def test_a_key_is_in_the_database_of_its_path(rest, node, database, size):
     redis.call("SELECT", database)
     assert rest.ask("GET", path).body == redis.call("GET", "k") == value + b"!"
     assert rest.ask("GET", path, Range="bytes=-2").body == b"v!"
+    assert rest.ask("POST", f"/v1/db/{database}", ["STRLEN", "k"]).json == {"result": size + 1}
     assert [rest.ask("DELETE", path).status for _ in range(2)] == [204, 404]
     assert rest.get("k").body == b"first"
     assert rest.ask("POST", "/", ["GET", "k"]).json == {"result": "first"}
@@ -36,6 +37,18 @@ def test_many_keys_go_from_one_database_to_another(rest, node, source, target):
         values
     )
     assert rest.get("short").body == b"first"
+
+
+def test_commands_run_in_the_database_of_their_path_whatever_ran_before(rest):
+    for database in (16, 1, 0):
+        assert rest.ask("POST", f"/v1/db/{database}", ["SET", "k", database]).status == 200
+    rest.ask("POST", "/", ["EVAL", "redis.call('SELECT', 1)", 0])
+    for base, value in [("/v1/db/16", "16"), ("", "0"), ("/v1/db/1", "1")]:
+        assert rest.ask("POST", f"{base}/", ["GET", "k"]).json == {"result": value}
+        for path in ("pipeline", "multi-exec"):
+            assert rest.ask("POST", f"{base}/{path}", [["GET", "k"]]).json == [{"result": value}]
+    assert "0 to 31" in rest.ask("POST", "/v1/db/32", ["PING"]).json["error"]
+    assert rest.ask("POST", "/v1/db/1", ["PING"], Authorization="").status == 401
 
 
 @pytest.mark.parametrize("path", ["kv/k", "keys", "bulk", "watch"])

@@ -19,6 +19,8 @@ def test_the_page_says_what_happens(page, node, tmp_path):
     assert program == "cerializer" and examples
     with Gateway(node, *flags) as rest:
         for language, example in examples:
+            if language == "html":  # browser.mjs runs it.
+                continue
             example = example.replace("127.0.0.1:8080", f"127.0.0.1:{rest.port}")
             tries = (run(language, example, tmp_path) for _ in range(TRIES_MAX))
             done = next(done for done in tries if '"keys":[]' not in done.stdout)

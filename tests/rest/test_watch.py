@@ -130,8 +130,9 @@ def test_a_node_that_is_away_is_logged_once_and_its_lost_keys_are_a_reset(capfd)
     with cluster(1) as (node,), Gateway(node) as rest, watching(rest) as events:
         node.kill()
         assert rest.ask("GET", "/v1/db/1/watch").status == 503
-        with stream(rest, "/v1/db/1/watch", Last_Event_ID="0-0") as of_browser:
-            assert [event.name for event in of_browser] == ["problem"]
+        for header in ({"Last_Event_ID": "0-0"}, {"Accept": "text/event-stream"}):
+            with stream(rest, "/v1/db/1/watch", **header) as of_browser:
+                assert [event.name for event in of_browser] == ["problem"]
         assert not nodes.until(2, lambda: rest.get("k").status != 503)
         node.start()
         assert brief(next(events)) == ("reset", "gap")
@@ -149,3 +150,5 @@ def test_a_released_node_that_joins_is_named():
         with nodes.joining(node):
             for problem in (next(events).data, rest.ask("GET", "/v1/watch").json):
                 assert problem["status"] == 502 and "newcomer runs a version" in problem["detail"]
+            assert rest.ask("POST", "/v1/db/1", ["SET", "k", "v"]).status == 502
+            assert rest.get("k").status == 404

@@ -59,7 +59,8 @@ pub enum ConfigError {
     ReadTokenAlone,
     /// What no browser would send as an origin.
     #[error(
-        "--cors-origins {given:?}: write an origin without a path, such as https://app.example"
+        "--cors-origins {given:?}: write an origin without a path or a wildcard, such as \
+         https://app.example"
     )]
     BadOrigin {
         /// As given.

@@ -7,9 +7,9 @@ use super::budget::{DOCUMENT_BYTES_MAX, Share};
 use super::inbound::Inbound;
 use super::service::Service;
 use crate::http::problem::{Kind, Problem};
-use crate::http::query;
 use crate::http::reply::{Reply, whole};
 use crate::http::upstash::{Call, Shape};
+use crate::http::{query, route};
 use crate::key::Key;
 use crate::resp::Commands;
 use crate::upstream::answer::Failure;
@@ -21,18 +21,21 @@ impl Service {
         shape: Shape,
         mut request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
+        let database = route::database(request.uri().path()).map_err(Problem::bad_request)?;
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
         let bytes_max = DOCUMENT_BYTES_MAX.min(self.body_bytes_max as usize);
         let body = self.document(request.body_mut(), bytes_max).await?;
         let call = Call::of(shape, request.headers(), &body)?;
         let mut share = self.budget.share();
-        let replies = self.execute(Key::in_first(&call.key), &call.commands, &mut share).await?;
+        let key = Key { database, name: &call.key };
+        let replies = self.execute(key, &call.commands, &mut share).await?;
         let (status, text) = call.answer(&replies);
         share.cover(text.len()).map_err(|_| no_room())?;
         Ok(whole(status, "application/json", share.holding(text)))
     }
 
-    /// The replies to `commands`, which are sent once, if possible to the owner of `key`.
+    /// The replies to `commands`, which are sent once, if possible to the owner of `key`. They
+    /// run in its database, and must not select another.
     pub(super) async fn execute(
         &self,
         key: Key<'_>,

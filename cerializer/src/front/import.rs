@@ -3,15 +3,17 @@
 
 use hyper::{Request, StatusCode};
 use piccolo_schema::database::Database;
+use piccolo_schema::kv::Expiry;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use serde::Serialize;
 
 use super::body::{WHOLE_BYTES_MAX, piece, refused};
 use super::inbound::Inbound;
 use super::service::Service;
+use crate::clock::wall_ms;
 use crate::http::envelope::json;
 use crate::http::json::BYTE_ORDER_MARK;
-use crate::http::operation::Operation;
+use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
 use crate::http::{item, query, route};
@@ -35,6 +37,20 @@ struct Import<'a> {
 struct Counts {
     imported: u64,
     kept: u64,
+    /// Of those imported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired: Option<u64>,
+}
+
+impl Counts {
+    fn add(&mut self, written: &Action<'_>, now_ms: u64) {
+        self.imported += 1;
+        if let Action::Put(_, put, _) | Action::PutLong(_, put, _) = written
+            && matches!(put.expiry, Expiry::AtMs(end) if end <= now_ms)
+        {
+            *self.expired.get_or_insert(0) += 1;
+        }
+    }
 }
 
 impl Service {
@@ -94,10 +110,11 @@ impl Import<'_> {
     async fn store(&mut self, mut operations: &[Operation<'_>]) -> Result<(), Problem> {
         while !operations.is_empty() {
             let answers = self.service.wave(operations).await;
+            let (done, now_ms) = (operations, wall_ms());
             operations = &operations[answers.len()..];
-            for answer in answers {
+            for (operation, answer) in done.iter().zip(answers) {
                 match answer? {
-                    Answer::Written { .. } => self.counts.imported += 1,
+                    Answer::Written { .. } => self.counts.add(&operation.action, now_ms),
                     Answer::Unmet(_) => self.counts.kept += 1,
                     other => return Err(refused(other)),
                 }

@@ -110,16 +110,11 @@ impl Service {
             return None;
         }
         let (first, last) = (part.start.to_string(), (part.end - 1).to_string());
-        let mut commands = Commands::of(&["SELECT", &key.database.to_string()]);
-        commands.push(&[b"GETRANGE", key.name, first.as_bytes(), last.as_bytes()]);
-        commands.push(&["SELECT", "0"]);
+        let commands = Commands::of(&[b"GETRANGE", key.name, first.as_bytes(), last.as_bytes()]);
         let mut share = self.budget.share();
         let reply = self.execute(key, &commands, &mut share).await.ok()?;
         let reply = share.holding(reply);
-        let mut tokens = resp::tokens(&reply);
-        let (Token::Status(_), Token::Bulk(bytes)) = (tokens.next()?, tokens.next()?) else {
-            return None;
-        };
+        let Token::Bulk(bytes) = resp::tokens(&reply).next()? else { return None };
         let after = self.entry(key, GetKind::Head).await.ok()?;
         (after.version == entry.version).then(|| reply.slice_ref(bytes))
     }

@@ -145,7 +145,7 @@ impl Service {
             Route::Kv => self.operate(request).await,
             Route::Batch => self.batch(request).await,
             Route::Bulk => self.import(request).await,
-            Route::Root => self.commands(Shape::Single, request).await,
+            Route::Root | Route::Command => self.commands(Shape::Single, request).await,
             Route::Pipeline => self.commands(Shape::Pipeline, request).await,
             Route::Transaction => self.commands(Shape::Transaction, request).await,
             _ => Err(Problem::method_not_allowed(route.allow())),

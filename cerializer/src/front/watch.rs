@@ -12,7 +12,7 @@ mod subscriber;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hyper::header::HeaderValue;
+use hyper::header::{ACCEPT, HeaderValue};
 use hyper::{Request, StatusCode};
 use tokio::sync::mpsc;
 
@@ -37,9 +37,10 @@ impl Service {
         let span = span.map(|text| ttl::parse(&text).map(Duration::from_millis)).transpose();
         let span = span.map_err(|error| Problem::bad_request(format!("for: {error}")))?;
         let last_id = asked.headers().get("last-event-id").map(HeaderValue::as_bytes);
+        let wants_events = asked.headers().get(ACCEPT).is_some_and(|kind| kind == EVENT_STREAM);
         let backlog = match self.feeds.join(database, &self.cluster).await {
-            // A browser that comes back and is refused by a status never tries again.
-            Err(problem) if last_id.is_some() => {
+            // A browser that is refused by a status never tries again.
+            Err(problem) if wants_events || last_id.is_some() => {
                 return Ok(whole(StatusCode::OK, EVENT_STREAM, event::problem(&problem)));
             }
             joined => joined?,

@@ -27,8 +27,7 @@ const LONG_BYTES: usize = 1 << 20;
 ///
 /// The first item that makes no sense.
 pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
-    // Serde would take an array for the fields of the object, in their order.
-    if text.trim_ascii_start().starts_with(b"[") {
+    if json::is_array(text) {
         return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
     }
     let batch: Batch<'_> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
@@ -50,7 +49,12 @@ pub fn line(
     text: &[u8],
     keep_existing: bool,
 ) -> Result<Operation<'_>, Problem> {
-    let mut item: Item<'_> = json::parse(text, r#"{"key":"k","value":"v"}, one on each line"#)?;
+    if json::is_array(text) {
+        let detail = "this is an array: write its items one on each line, as jq -c '.[]' does";
+        return Err(Problem::bad_request(detail));
+    }
+    let example = r#"{"key":"k","value":"v"}, one on each line (curl -d joins lines, -T does not)"#;
+    let mut item: Item<'_> = json::parse(text, example)?;
     if item.op.is_some() || item.if_exists.is_some() || item.if_version.is_some() {
         return Err(Problem::bad_request("op and conditions are for /v1/batch"));
     }
@@ -140,7 +144,9 @@ impl<'a> Item<'a> {
 
     fn value(&mut self) -> Result<Cow<'a, [u8]>, String> {
         let value = self.value.take().ok_or("value is missing")?;
-        let value: Str<'a> = serde_json::from_str(value.get()).or(Err("value is no string"))?;
+        let is_string = value.get().starts_with('"');
+        let why = if is_string { "value has half a surrogate pair" } else { "value is no string" };
+        let value: Str<'a> = serde_json::from_str(value.get()).or(Err(why))?;
         if !self.is_base64() {
             return Ok(value.into_bytes());
         }

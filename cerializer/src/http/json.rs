@@ -27,6 +27,7 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T,
     let detail = match (text, std::str::from_utf8(text)) {
         ([0x1f, 0x8b, ..], _) => "this is gzip: unpack it first".to_owned(),
         ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => "this is UTF-16: save it as UTF-8".to_owned(),
+        ([b'-', b'-', ..], _) => "this is a form: send the file itself as the body".to_owned(),
         (_, Err(error)) => format!("byte {} is not UTF-8", error.valid_up_to()),
         (_, Ok(text)) => match serde_json::from_str(text) {
             Ok(parsed) => return Ok(parsed),
@@ -38,6 +39,11 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T,
         },
     };
     Err(Problem::new(Kind::BadRequest, detail))
+}
+
+/// Whether `text` begins an array, which serde would take for the fields of an object.
+pub fn is_array(text: &[u8]) -> bool {
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).trim_ascii_start().starts_with(b"[")
 }
 
 /// A string that is copied only if it has escapes; serde would copy each one inside an `Option`.

@@ -48,6 +48,8 @@ fn description() -> Value {
         let path = route::in_database(route, "{database}");
         all["paths"][path] = in_database(all["paths"][route.template()].clone());
     }
+    let command = json!({ "post": all["paths"][Route::Root.template()]["post"] });
+    all["paths"][Route::Command.template()] = in_database(command);
     for path in members(&mut all["paths"]) {
         members(path).filter_map(Value::as_object_mut).for_each(add_problems);
         if let Some(get) = path.get("get") {
@@ -67,6 +69,7 @@ fn in_database(mut path: Value) -> Value {
             parameters.insert(0, json!({ "$ref": "#/components/parameters/Database" }));
         } else if let Value::String(name) = &mut member["operationId"] {
             name.push_str("InDatabase");
+            member["tags"] = json!(["In another database"]);
         }
     }
     path

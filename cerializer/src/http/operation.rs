@@ -124,6 +124,7 @@ fn step(by: Option<&[u8]>) -> Result<i64, Problem> {
 fn usage(op: &[u8]) -> &'static str {
     match op {
         b"incr" => "op=incr takes by=NUMBER, and no ttl, body or condition",
+        b"decr" => "write op=incr&by=-1",
         b"append" => "op=append takes a body, and no other parameter or condition",
         b"expire" => "op=expire needs a ttl, such as ttl=60s, and takes no by or body",
         b"persist" | b"getdel" => "this operation takes no other parameter, and no body",

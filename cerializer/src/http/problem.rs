@@ -61,7 +61,8 @@ impl Problem {
     /// This as the end of an import.
     #[must_use]
     pub fn at_line(self, line: u64) -> Self {
-        let detail = format!("line {line}: {} (the lines before it are stored)", self.detail);
+        let before = if line > 1 { " (the lines before it are stored)" } else { "" };
+        let detail = format!("line {line}: {}{before}", self.detail);
         Self { line: Some(line), detail, ..self }
     }
 
@@ -79,7 +80,7 @@ impl Problem {
     /// The condition is not met by `current`.
     pub fn version_mismatch(current: Option<u64>) -> Self {
         let detail = match current {
-            Some(_) => "the key has another version: read it again, then try with its ETag",
+            Some(_) => "the key has another version, or the tag is weak (W/): read it again",
             None => "there is no such key",
         };
         Self { current, ..Self::new(Kind::VersionMismatch, detail) }

@@ -35,6 +35,8 @@ pub enum Route {
     Watch,
     /// `/`
     Root,
+    /// `/v1/db/N`: a command, as at the root.
+    Command,
     /// `/pipeline`
     Pipeline,
     /// `/multi-exec`
@@ -49,7 +51,7 @@ pub enum Route {
 
 impl Route {
     /// Every route.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Kv,
         Self::Keys,
         Self::Members,
@@ -61,6 +63,7 @@ impl Route {
         Self::Bulk,
         Self::Watch,
         Self::Root,
+        Self::Command,
         Self::Pipeline,
         Self::Transaction,
         Self::OpenApi,
@@ -69,8 +72,15 @@ impl Route {
     ];
 
     /// Those that are served [in any database](in_database), too.
-    pub const OF_DATABASES: [Self; 5] =
-        [Self::Kv, Self::Keys, Self::Batch, Self::Bulk, Self::Watch];
+    pub const OF_DATABASES: [Self; 7] = [
+        Self::Kv,
+        Self::Keys,
+        Self::Batch,
+        Self::Bulk,
+        Self::Watch,
+        Self::Pipeline,
+        Self::Transaction,
+    ];
 
     /// The route of `path`.
     pub fn of(path: &str) -> Self {
@@ -93,6 +103,10 @@ impl Route {
                 "batch" => Self::Batch,
                 "bulk" => Self::Bulk,
                 "watch" => Self::Watch,
+                _ if !path.starts_with("/v1/db/") => Self::None,
+                "" => Self::Command,
+                "pipeline" => Self::Pipeline,
+                "multi-exec" => Self::Transaction,
                 _ => Self::None,
             },
         }
@@ -112,6 +126,7 @@ impl Route {
             Self::Bulk => "/v1/bulk",
             Self::Watch => "/v1/watch",
             Self::Root => "/",
+            Self::Command => "/v1/db/{database}",
             Self::Pipeline => "/pipeline",
             Self::Transaction => "/multi-exec",
             Self::OpenApi => "/openapi.json",
@@ -125,7 +140,7 @@ impl Route {
         match self {
             Self::Kv => "GET, HEAD, PUT, DELETE, POST",
             Self::Bulk | Self::Root => "GET, HEAD, POST",
-            Self::Batch | Self::Pipeline | Self::Transaction => "POST",
+            Self::Batch | Self::Command | Self::Pipeline | Self::Transaction => "POST",
             _ => "GET, HEAD",
         }
     }
@@ -138,7 +153,7 @@ impl Route {
 
     /// Whether Upstash's clients ask here.
     pub fn takes_commands(self) -> bool {
-        matches!(self, Self::Root | Self::Pipeline | Self::Transaction)
+        matches!(self, Self::Root | Self::Command | Self::Pipeline | Self::Transaction)
     }
 }
 
@@ -164,7 +179,8 @@ pub enum BadKey {
 
 fn database_and_rest(path: &str) -> Option<(&str, &str)> {
     let rest = path.strip_prefix("/v1/")?;
-    rest.strip_prefix("db/").map_or(Some(("0", rest)), |rest| rest.split_once('/'))
+    let Some(rest) = rest.strip_prefix("db/") else { return Some(("0", rest)) };
+    Some(rest.split_once('/').unwrap_or((rest, "")))
 }
 
 fn numbered(database: &str) -> Result<Database, BadKey> {
@@ -173,16 +189,16 @@ fn numbered(database: &str) -> Result<Database, BadKey> {
 
 /// The template of one of [`Route::OF_DATABASES`], with a database in it.
 pub fn in_database(route: Route, database: impl Display) -> String {
-    route.template().replacen("/v1", &format!("/v1/db/{database}"), 1)
+    format!("/v1/db/{database}{}", route.template().trim_start_matches("/v1"))
 }
 
-/// The database that `path`, of one of [`Route::OF_DATABASES`], names.
+/// The database that `path` names, or else the first.
 ///
 /// # Errors
 ///
 /// There is no such one.
 pub fn database(path: &str) -> Result<Database, BadKey> {
-    numbered(database_and_rest(path).unwrap_or_default().0)
+    database_and_rest(path).map_or(Ok(Database::FIRST), |(database, _)| numbered(database))
 }
 
 /// As they are written, if it is a path of [`Route::Kv`].
@@ -217,7 +233,7 @@ mod tests {
         for route in Route::ALL {
             assert_eq!(Route::of(route.template()), route);
         }
-        for path in ["", "/v1", "/v1/kvx", "/v1/keys/", "*", "/metrics/x"] {
+        for path in ["", "/v1", "/v1/", "/v1/pipeline", "/v1/kvx", "/v1/keys/", "*", "/metrics/x"] {
             assert_eq!(Route::of(path), Route::None, "{path}");
         }
         assert_eq!(Route::of("/v1/kv"), Route::Kv);

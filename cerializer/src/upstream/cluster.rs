@@ -127,7 +127,8 @@ impl Cluster {
     ///
     /// No node can be reached.
     pub async fn redis(&self, key: Key<'_>) -> Result<redis::Connection, Failure> {
-        Ok(self.reach(key, async |node| node.redis(&self.idle).await).await?.1)
+        let connect = async |node: &Node| node.redis(&self.idle).await?.select(key.database).await;
+        Ok(self.reach(key, connect).await?.1)
     }
 
     async fn reach<T>(

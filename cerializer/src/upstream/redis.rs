@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::io;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::kv::Reason;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -21,6 +22,7 @@ const READ_BYTES: usize = 4 << 10;
 pub struct Connection {
     address: String,
     stream: TcpStream,
+    database: Database,
 }
 
 impl Connection {
@@ -30,9 +32,7 @@ impl Connection {
     ///
     /// The node cannot be reached in time, or refuses.
     pub async fn open(endpoint: &Endpoint) -> Result<Self, Failure> {
-        let greeted = tokio::time::timeout(CONNECT_LIMIT, Self::greet(endpoint)).await;
-        let greeted = greeted.unwrap_or_else(|late| Err(late.into()));
-        let (connection, replies) = greeted.map_err(|error| Failure::Connect(error.to_string()))?;
+        let (connection, replies) = in_time(Self::greet(endpoint)).await?;
         // PING decides: a node that needs no password refuses AUTH, and serves all the same.
         let Some(Token::Error(why)) = resp::tokens(&replies).last() else { return Ok(connection) };
         let reason = if why.starts_with(b"NOAUTH") { Reason::Unauthorised } else { Reason::Busy };
@@ -42,14 +42,39 @@ impl Connection {
     async fn greet(endpoint: &Endpoint) -> io::Result<(Self, Vec<u8>)> {
         let stream = TcpStream::connect(&endpoint.address).await?;
         stream.set_nodelay(true)?;
-        let connection = Self { address: endpoint.address.clone(), stream };
+        let connection =
+            Self { address: endpoint.address.clone(), stream, database: Database::FIRST };
         let mut greeting = Commands::default();
         if let Some(password) = &endpoint.password {
             greeting.push(&["AUTH", password]);
         }
         greeting.push(&["PING"]);
-        let replies = connection.exchange(&greeting, |bytes| bytes < READ_BYTES).await?;
-        Ok((connection, replies.ok_or(io::ErrorKind::InvalidData)?))
+        let replies = connection.ask_briefly(&greeting).await?;
+        Ok((connection, replies))
+    }
+
+    /// Goes to `database`, and waits for that: commands behind a SELECT that is refused would be
+    /// executed in another.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    pub async fn select(self, database: Database) -> Result<Self, Failure> {
+        if database == self.database {
+            return Ok(self);
+        }
+        let select = Commands::of(&["SELECT", &database.to_string()]);
+        let replies = in_time(self.ask_briefly(&select)).await?;
+        if let Some(Token::Error(why)) = resp::tokens(&replies).next() {
+            let detail = String::from_utf8_lossy(why).into_owned();
+            return Err(Failure::Refused { reason: Reason::Malformed, detail });
+        }
+        Ok(Self { database, ..self })
+    }
+
+    async fn ask_briefly(&self, commands: &Commands) -> io::Result<Vec<u8>> {
+        let replies = self.exchange(commands, |bytes| bytes < READ_BYTES).await?;
+        Ok(replies.ok_or(io::ErrorKind::InvalidData)?)
     }
 
     /// The replies to `commands`; `None` once `fits` says no to the bytes of them so far. Reads
@@ -80,6 +105,12 @@ impl Connection {
         }
         Ok(Some(replies))
     }
+}
+
+/// A step before any command of a client is sent.
+async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, Failure> {
+    let done = tokio::time::timeout(CONNECT_LIMIT, step).await;
+    done.unwrap_or_else(|late| Err(late.into())).map_err(|why| Failure::Connect(why.to_string()))
 }
 
 /// Bytes that a read or write has moved, which are none if it would have had to wait.

@@ -202,7 +202,7 @@ impl Watcher {
             *missed_rounds = if heard.contains(node) { 0 } else { *missed_rounds + 1 };
             missing.extend((*missed_rounds > 0).then(|| address.clone()));
             if *missed_rounds > MISSED_ROUNDS_MAX {
-                let detail = format!("a watch needs every member, and {address} is out of reach");
+                let detail = format!("keys may change at {address}, which the watch cannot reach");
                 self.failure.get_or_insert(Error::Unreachable { detail });
             }
         }

@@ -82,7 +82,7 @@ impl Feeds {
         let decided = backlog.wait_for(|backlog| backlog.is_ready || backlog.problem.is_some());
         let problem = match tokio::time::timeout(START_LIMIT, decided).await {
             Ok(Ok(backlog)) => backlog.problem.clone(),
-            _ => Some(Problem::new(Kind::NoNode, "a watch needs every member, and one is silent")),
+            _ => Some(Problem::new(Kind::NoNode, "a live member does not answer the watch")),
         };
         problem.map_or(Ok(backlog), Err)
     }
