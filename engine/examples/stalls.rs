@@ -39,7 +39,7 @@ fn main() {
 
 /// CPU nanoseconds of each turn.
 fn fill(keys: u64, tag: &str) -> Vec<u64> {
-    let (mut node, mut input) = (Driven::new(), Vec::new());
+    let (mut node, mut input) = (Driven::new(None), Vec::new());
     let turn = |turn: u64| {
         input.clear();
         for key in turn * PIPELINE..(turn + 1) * PIPELINE {
