@@ -90,8 +90,8 @@ fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
         format!("{} looks for the members that its directory names: wait", cluster.seen_by)
     } else if cluster.cluster.is_none() {
         format!(
-            "{} has found no cluster: start the nodes that its --join names; if all of them say \
-             this and have no --expect, give each --expect N",
+            "{} has found no cluster: start the nodes that its --join names (its log says how \
+             many it has heard); if all run and none has --expect, give each --expect N",
             cluster.seen_by
         )
     } else if lost > 0 && cluster.disk.is_some() {
@@ -116,6 +116,10 @@ fn away(members: &[MemberStatus]) -> Vec<String> {
     states.map(|state| state.names(members)).concat()
 }
 
+fn count_without_left(members: &[MemberStatus]) -> usize {
+    members.iter().filter(|member| member.state != MemberState::Left).count()
+}
+
 /// What brings slots back that are not served.
 fn remedy(members: &[MemberStatus]) -> String {
     let away = away(members);
@@ -123,7 +127,9 @@ fn remedy(members: &[MemberStatus]) -> String {
         return "they go on within some 15 s once all nodes are back under their names".to_owned();
     }
     let whom = names_and(&away, "again under its name", "again under their names");
-    format!("start {whom}; only if that cannot be, see `piccolo recover`")
+    let is_outnumbered = 2 * away.len() > count_without_left(members);
+    let doubt = if is_outnumbered { " (if they run, this node is cut off: ask them)" } else { "" };
+    format!("start {whom}{doubt}; only if that cannot be, see `piccolo recover`")
 }
 
 fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {
@@ -219,7 +225,7 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     if count == 0 {
         return None;
     }
-    if members.iter().filter(|member| member.state != MemberState::Left).count() == 1 {
+    if count_without_left(members) == 1 {
         let text = "a single node without --data-dir: its keys end with it";
         return cluster.disk.is_none().then(|| Grade::Ok.since(text));
     }

@@ -104,6 +104,17 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
 }
 
 #[test]
+fn a_node_that_misses_most_others_may_be_the_one_that_is_cut_off() {
+    let mut cut = healthy();
+    cut.members[1].state = MemberState::Suspect;
+    cut.members.push(cut.members[1].clone());
+    cut.members[2].name = "cleo".into();
+    cut.nodes[0].slots_without_majority = 16384;
+    let text = told(cut);
+    assert!(text.contains("their names (if they run, this node is cut off: ask them)"), "{text}");
+}
+
+#[test]
 fn slots_whose_nodes_are_back_come_by_themselves() {
     let mut back = healthy();
     (back.nodes[0].slots_led, back.nodes[0].slots_without_majority) = (0, 8192);
