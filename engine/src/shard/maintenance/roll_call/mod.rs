@@ -89,10 +89,7 @@ impl RollCalls {
         self.present =
             roll.others.iter().copied().filter(|node| around.peers.reaches(*node)).collect();
         let (now, part) = (around.context.now.moment, slots.seats.len().div_ceil(PARTS));
-        for _ in 0..part {
-            if self.window.open_at(now) > part * self.present.len() {
-                break;
-            }
+        for _ in 0..self.window.room(part, &self.present, now) {
             let slot = slots.slot_at(self.next);
             self.next = (self.next + 1) % slots.seats.len();
             self.spares.look(slots, around, slot);
@@ -155,7 +152,7 @@ impl RollCalls {
         let question = Word::WhatIsHeld(around.context.members.roll.digest);
         for node in self.present.iter().filter(|node| !call.has_answer_of(**node)) {
             around.peers.send(*node, Lane::Ordinary, question.message(slot, number_at(call.at)));
-            self.window.asked(now);
+            self.window.asked(*node, slot, now);
         }
     }
 
@@ -188,7 +185,7 @@ impl RollCalls {
                 around.peers.send(from, Lane::Ordinary, answer);
             }
             Word::Held(held) => {
-                self.window.answered(around.context.now.moment);
+                self.window.answered(from, slot, around.context.now.moment);
                 if let Some(call) = self.calls.get_mut(&slot)
                     && (number == number_at(call.at) || roll.unaware.contains(&from))
                     && call.has_begun
