@@ -176,6 +176,7 @@ def stuck(args, goals, stack, folder):
         ]
         frozen, plain = (statistics.median(waits) for waits in zip(*rounds, strict=True))
         print(f"p99.9 of GET {when}: {frozen:.0f} us beside the disk, {plain:.0f} without one")
+        print("  each round:", ", ".join(f"{one:.0f} / {other:.0f}" for one, other in rounds))
     goals.holds("writes have waited", b"aof_delayed_fsync:0" not in call(servers[0], "INFO"))
 
 
