@@ -50,7 +50,8 @@ def test_a_key_that_was_made_is_shown(reader):
 def test_a_backup_has_the_keys(reader):
     serve, backup = examples("keeping-data.md")
     node = reader.starts(serve)
-    reader.types("printf 'SET k v\\nWAITAOF 1 0 0\\n' | redis-cli -p 7379")
+    written = reader.types("redis-cli -e -p 7379 SET k v >/dev/null; date +%s")
+    reader.awaits(f"test $(redis-cli -p 7379 LASTSAVE) -gt {written}")
     reader.types(backup)
     node.terminate()
     node.wait()
