@@ -1,18 +1,18 @@
 //! The subcommands of commands that have some, as tables. A name begins with that of its
-//! container and a bar, as in Redis 7.
+//! container and a bar, as in Redis 7. Those with keys are numbered first.
 
 use super::object;
 use super::row::{SUBCOMMANDS, behind, commands};
+use super::spec::Command;
 use super::spec::Place::{Session, Slot, Texts};
 use super::spec::SessionCommand::{
     Client, Cluster, Command as CommandDetails, Config, Configure, Help, Latency, Slowlog,
 };
 use super::spec::TextCommand::{Exists, Flush, Kill, Load};
-use super::spec::{Command, Flags, Group, KeySpec};
 
 /// CLIENT
 pub(super) const CLIENT: &[Command] = commands! {
-    numbers from SUBCOMMANDS;
+    numbers from behind(OBJECT);
     "client|getname" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "2.6.9" Session(Client),
         "Get the name of the connection";
     "client|getredir" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "6.0.0" Session(Client),
@@ -151,7 +151,7 @@ pub(super) const LATENCY: &[Command] = commands! {
 
 /// MEMORY
 pub(super) const MEMORY: &[Command] = commands! {
-    numbers from behind(LATENCY);
+    numbers from SUBCOMMANDS;
     "memory|help" 2 [LOADING STALE] (0 0 0) Server "4.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "memory|usage" -3 [READONLY] (2 2 1) Server "4.0.0" Slot(object::memory_usage),
@@ -175,7 +175,7 @@ pub(super) const OBJECT: &[Command] = commands! {
 
 /// SLOWLOG
 pub(super) const SLOWLOG: &[Command] = commands! {
-    numbers from behind(OBJECT);
+    numbers from behind(LATENCY);
     "slowlog|get" -2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
         "Return the latest entries of this node's slow log";
     "slowlog|help" 2 [LOADING STALE] (0 0 0) Server "6.2.0" Session(Help),

@@ -1,5 +1,6 @@
 //! COMMAND: what the registry knows, told to clients.
 
+use super::key_spec::{KeySpec, Movable};
 use super::registry::{all, find, find_full};
 use super::script::declared_keys;
 use super::spec::{Command, Flags, Group, Merge, Place, SessionCommand, Sweep};
@@ -43,7 +44,7 @@ fn details_of<'c>(
 }
 
 fn details(command: &Command, reply: &mut Reply<'_>) {
-    let keys = command.keys;
+    let keys = command.keys.without_movable();
     reply.array(10);
     reply.bulk(command.name.as_bytes());
     reply.integer(i64::from(command.arity));
@@ -73,40 +74,48 @@ fn statuses(names: impl Iterator<Item = &'static str>, reply: &mut Reply<'_>) {
     }
 }
 
-/// Where the keys are, in the form that Redis 7 began: one range that starts at an index.
+/// A way to look for keys: its type, and the numbers that go with that.
+type Search = (&'static str, Vec<(&'static str, i64)>);
+
+/// Where the keys are, in the form that Redis 7 began: for each run of them, how to find its
+/// beginning and how its end.
 fn key_specs(command: &Command, reply: &mut Reply<'_>) {
-    let keys = command.keys;
-    let is_script = matches!(command.place, Place::Script(_));
-    if keys.first == 0 && !is_script {
-        return reply.set(0);
+    let runs = runs_of_keys(command);
+    reply.set(runs.len());
+    for run in runs {
+        reply.map(3);
+        reply.bulk(b"flags");
+        statuses(std::iter::once(if command.is_write() { "RW" } else { "RO" }), reply);
+        for (step, (kind, numbers)) in ["begin_search", "find_keys"].into_iter().zip(run) {
+            reply.bulk(step.as_bytes());
+            reply.map(2);
+            reply.bulk(b"type");
+            reply.bulk(kind.as_bytes());
+            reply.bulk(b"spec");
+            reply.map(numbers.len());
+            for (name, number) in numbers {
+                reply.bulk(name.as_bytes());
+                reply.integer(number);
+            }
+        }
     }
-    reply.set(1);
-    reply.map(3);
-    reply.bulk(b"flags");
-    statuses(std::iter::once(if command.is_write() { "RW" } else { "RO" }), reply);
-    reply.bulk(b"begin_search");
-    reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(b"index");
-    reply.bulk(b"spec");
-    reply.map(1);
-    reply.bulk(b"index");
-    reply.integer(if is_script { 2 } else { keys.first.into() });
-    reply.bulk(b"find_keys");
-    reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(if is_script { b"keynum" } else { b"range" });
-    reply.bulk(b"spec");
-    reply.map(3);
+}
+
+fn runs_of_keys(command: &Command) -> Vec<[Search; 2]> {
+    let index = |at: u8| ("index", vec![("index", at.into())]);
+    let KeySpec { first, last, step, .. } = command.keys.without_movable();
     // Counted from the first key, unless from the end.
-    let last = i64::from(keys.last);
-    let relative = if last < 0 { last } else { last - i64::from(keys.first) };
-    let range = [("lastkey", relative), ("keystep", keys.step.into()), ("limit", 0)];
-    let counted = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
-    for (name, value) in if is_script { counted } else { range } {
-        reply.bulk(name.as_bytes());
-        reply.integer(value);
-    }
+    let last = i64::from(last) - if last < 0 { 0 } else { i64::from(first) };
+    let range = ("range", vec![("lastkey", last), ("keystep", step.into()), ("limit", 0)]);
+    let fixed = (first > 0).then(|| [index(first), range]);
+    let declared = matches!(command.place, Place::Script(_)).then_some(Movable::Count(2));
+    let movable = command.keys.movable.or(declared).map(|movable| match movable {
+        Movable::Count(at) => {
+            [index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])]
+        }
+        Movable::Store => [("unknown", Vec::new()), ("unknown", Vec::new())],
+    });
+    fixed.into_iter().chain(movable).collect()
 }
 
 /// The categories that access control lists of Redis would put the command in.
@@ -122,6 +131,10 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         }
         Group::Generic => Some("@keyspace"),
         Group::String => Some("@string"),
+        Group::Hash => Some("@hash"),
+        Group::List => Some("@list"),
+        Group::Set => Some("@set"),
+        Group::SortedSet => Some("@sortedset"),
         Group::Connection => Some("@connection"),
         Group::Transactions => Some("@transaction"),
         Group::Scripting => Some("@scripting"),
@@ -190,7 +203,8 @@ fn tips_by_name(name: &str) -> &'static [&'static str] {
         "slowlog|len" => {
             &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"]
         }
-        "command" | "command|docs" | "command|info" | "command|list" => {
+        "command" | "command|docs" | "command|info" | "command|list" | "hgetall" | "hkeys"
+        | "hvals" | "sdiff" | "sinter" | "smembers" | "sunion" => {
             &["nondeterministic_output_order"]
         }
         "client|info"
@@ -207,6 +221,13 @@ fn tips_by_name(name: &str) -> &'static [&'static str] {
         | "object|freq"
         | "object|idletime"
         | "object|refcount"
+        | "hrandfield"
+        | "hscan"
+        | "spop"
+        | "srandmember"
+        | "sscan"
+        | "zrandmember"
+        | "zscan"
         | "pttl"
         | "time"
         | "lastsave"
@@ -286,10 +307,14 @@ fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
     if !command.arity_ok(arguments) {
         return reply.error("ERR Invalid number of arguments specified for command");
     }
+    let asked = args.starting_at(2);
+    if command.keys.movable.is_some_and(|movable| movable.among(&asked).is_none()) {
+        return reply.error("ERR Invalid arguments specified for command");
+    }
     let declared = is_script.then(|| declared_keys(args.get(4), arguments).ok()).flatten();
-    let keys: Vec<usize> = command.keys(arguments).chain(declared.unwrap_or_default()).collect();
+    let keys: Vec<usize> = command.keys(&asked).chain(declared.unwrap_or_default()).collect();
     reply.array(keys.len());
     for index in keys {
-        reply.bulk(args.get(index + 2));
+        reply.bulk(asked.get(index));
     }
 }

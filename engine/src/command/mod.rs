@@ -3,6 +3,7 @@
 pub mod docs;
 pub mod glob;
 pub mod help;
+pub mod key_spec;
 pub mod native;
 pub mod page;
 pub mod registry;

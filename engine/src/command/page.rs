@@ -114,6 +114,10 @@ pub fn page() -> String {
     let mut text = HEAD.to_owned();
     let groups = [
         ("Strings", Group::String),
+        ("Hashes", Group::Hash),
+        ("Lists", Group::List),
+        ("Sets", Group::Set),
+        ("Sorted sets", Group::SortedSet),
         ("Keys", Group::Generic),
         ("Transactions", Group::Transactions),
         ("Scripts", Group::Scripting),

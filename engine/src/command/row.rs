@@ -1,32 +1,35 @@
 //! How a row of a table of commands is written, and how it gets its number.
 
 use super::spec::Command;
-use crate::measures::calls;
-
-/// Numbers from here on are not those of rows.
-const NUMBERS: usize = calls::RESERVED as usize;
+use crate::measures::calls::{Number, PLAIN_NUMBERS, RESERVED};
 
 /// Where the numbers of subcommands begin, which cannot know how many commands there are.
-pub(super) const SUBCOMMANDS: usize = 128;
+pub(super) const SUBCOMMANDS: usize = 232;
 
-/// One command per row, numbered as they stand: name, arity, flags, (first key, last key, step),
-/// group, the version that had it first, place, summary.
+/// One command per row: name, arity, flags, (first key, last key, step) or (a constant of
+/// `KeySpec`), group, the version that had it first, place, summary. Rows without numbers get
+/// theirs when they are [`joined`].
 macro_rules! commands {
-    (numbers from $number:expr;
-        $($name:literal $arity:literal [$($flag:ident)*]
-            ($first:literal $last:literal $step:literal)
-            $group:ident $since:literal $place:expr, $summary:literal;)*) => {
-        &$crate::command::row::numbered($number, [$(Command {
+    (@keys ($first:literal $last:literal $step:literal)) => {
+        $crate::command::key_spec::KeySpec::fixed($first, $last, $step)
+    };
+    (@keys ($name:ident)) => { $crate::command::key_spec::KeySpec::$name };
+    (numbers from $number:expr; $($rows:tt)*) => {
+        &$crate::command::row::numbered($number, *commands!($($rows)*))
+    };
+    ($($name:literal $arity:literal [$($flag:ident)*] $keys:tt
+        $group:ident $since:literal $place:expr, $summary:literal;)*) => {
+        &[$($crate::command::spec::Command {
             name: $name,
             number: 0,
             arity: $arity,
-            flags: Flags(0 $(| Flags::$flag.0)*),
-            keys: KeySpec { first: $first, last: $last, step: $step },
-            group: Group::$group,
+            flags: $crate::command::spec::Flags(0 $(| $crate::command::spec::Flags::$flag.0)*),
+            keys: commands!(@keys $keys),
+            group: $crate::command::spec::Group::$group,
             since: $since,
             summary: $summary,
             place: $place,
-        }),*])
+        }),*]
     };
 }
 pub(super) use commands;
@@ -36,10 +39,11 @@ pub(super) const fn numbered<const N: usize>(
     first: usize,
     mut commands: [Command; N],
 ) -> [Command; N] {
-    assert!(first + N <= NUMBERS);
+    assert!(first + N <= RESERVED as usize);
     let mut at = 0;
     while at < N {
-        commands[at].number = (first + at) as u8;
+        assert!(commands[at].keys.first == 0 || first + at < PLAIN_NUMBERS);
+        commands[at].number = (first + at) as Number;
         at += 1;
     }
     commands
@@ -48,4 +52,24 @@ pub(super) const fn numbered<const N: usize>(
 /// The number behind those of these commands.
 pub(super) const fn behind(commands: &[Command]) -> usize {
     commands[commands.len() - 1].number as usize + 1
+}
+
+/// How many rows these tables have.
+pub(super) const fn count(tables: &[&[Command]]) -> usize {
+    match tables {
+        [] => 0,
+        [first, others @ ..] => first.len() + count(others),
+    }
+}
+
+/// The `N` rows of these tables as one, numbered from zero on.
+pub(super) const fn joined<const N: usize>(mut tables: &[&[Command]]) -> [Command; N] {
+    let mut rows = [tables[0][0]; N];
+    let mut room = rows.as_mut_slice();
+    while let [table, others @ ..] = tables {
+        let (filled, left) = room.split_at_mut(table.len());
+        filled.copy_from_slice(table);
+        (tables, room) = (others, left);
+    }
+    numbered(0, rows)
 }

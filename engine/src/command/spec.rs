@@ -1,5 +1,6 @@
 //! What is known about a command without executing it.
 
+use super::key_spec::KeySpec;
 use crate::keyspace::Keyspace;
 use crate::resp::{Args, Reply};
 
@@ -13,7 +14,7 @@ pub struct Command {
     /// In lower case; that of a subcommand begins with its container's and a bar.
     pub name: &'static str,
     /// Its own, among all commands and subcommands: what counts are kept by.
-    pub number: u8,
+    pub number: u16,
     /// Arguments, the name included; negative for "at least".
     pub arity: i8,
     /// What it does and when it may.
@@ -207,17 +208,6 @@ impl Flags {
     }
 }
 
-/// Which arguments are keys: every `step`th from `first` to `last`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KeySpec {
-    /// Index of the first, 0 if there are no keys.
-    pub first: u8,
-    /// Index of the last; if negative, counted from the end, -1 being the last argument.
-    pub last: i8,
-    /// From one to the next, 0 if there are no keys.
-    pub step: u8,
-}
-
 /// What a command is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Group {
@@ -225,6 +215,14 @@ pub enum Group {
     Generic,
     /// Strings.
     String,
+    /// Hashes.
+    Hash,
+    /// Lists.
+    List,
+    /// Sets.
+    Set,
+    /// Sorted sets.
+    SortedSet,
     /// The client's connection.
     Connection,
     /// The node.
@@ -245,6 +243,10 @@ impl Group {
         match self {
             Self::Generic => "generic",
             Self::String => "string",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "sorted-set",
             Self::Connection => "connection",
             Self::Server => "server",
             Self::Transactions => "transactions",
@@ -252,14 +254,6 @@ impl Group {
             Self::Cluster => "cluster",
             Self::Internal => "internal",
         }
-    }
-}
-
-impl KeySpec {
-    /// Whether there is just one key, however many arguments.
-    #[inline]
-    pub fn is_one(self) -> bool {
-        self.first > 0 && self.first.cast_signed() == self.last
     }
 }
 
@@ -271,16 +265,10 @@ impl Command {
         if self.arity < 0 { arguments >= least } else { arguments == least }
     }
 
-    /// The indices of the keys among this many arguments, its name included.
+    /// The indices of the keys among arguments whose number is [right](Self::arity_ok).
     #[inline]
-    pub fn keys(&self, arguments: usize) -> impl Iterator<Item = usize> + use<> {
-        let KeySpec { first, last, step } = self.keys;
-        let behind_last = match usize::try_from(last) {
-            Ok(0) => 0,
-            Ok(last) => arguments.min(last + 1),
-            Err(_) => (arguments + 1).saturating_sub(usize::from(last.unsigned_abs())),
-        };
-        (usize::from(first)..behind_last).step_by(usize::from(step.max(1)))
+    pub fn keys(&self, args: &Args<'_>) -> impl Iterator<Item = usize> + use<> {
+        self.keys.among(args)
     }
 
     /// Those that its first argument chooses from; none if it is not a container.

@@ -1,7 +1,7 @@
 //! Every command, as a table. Names, arities, flags and positions of keys are those of Redis 7,
 //! from which clients learn how to route.
 
-use super::row::{SUBCOMMANDS, behind, commands};
+use super::row::{SUBCOMMANDS, behind, commands, count, joined};
 use super::spec::Given::{Name, Text};
 use super::spec::Merge::{Ok, Sum, Values};
 use super::spec::Place::{Across, Container, Script, Session, Slot, Split};
@@ -10,12 +10,17 @@ use super::spec::SessionCommand::{
     Readwrite, Reset, Select, Shutdown, SwapDb, Time, Unwatch, Wait, WaitAof, Watch,
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
-use super::spec::{Command, Flags, Group, KeySpec, Place};
+use super::spec::{Command, Place};
 use super::{containers, counters, expiry, many, native, rename, slot, strings};
 
 /// What clients can call.
-pub(super) const CLIENT: &[Command] = commands! {
-    numbers from 0;
+pub(super) const CLIENT: &[Command] = &joined::<{ count(TABLES) }>(TABLES);
+
+/// The rows of a type of collection lie beside its handlers.
+const TABLES: &[&[Command]] = &[BASIC];
+
+/// Strings, keys of any type, and what has no keys.
+const BASIC: &[Command] = commands! {
     "get" 2 [READONLY FAST] (1 1 1) String "1.0.0" Slot(strings::get),
         "Get the value of a key";
     "set" -3 [WRITE DENYOOM] (1 1 1) String "1.0.0" Slot(strings::set),

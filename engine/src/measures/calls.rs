@@ -40,20 +40,26 @@ impl CallResult {
     }
 }
 
+/// What the calls of a command are counted by.
+pub(crate) type Number = u16;
+
 /// The number of what is no command, or is called wrongly.
-pub const OTHER: u8 = u8::MAX;
+pub const OTHER: Number = NUMBERS as Number - 1;
 
 /// The number of a scan by a native client: no command of one slot.
-pub const NATIVE_SCAN: u8 = u8::MAX - 1;
+pub const NATIVE_SCAN: Number = OTHER - 1;
 
 /// The number of a native client's question who leads what.
-pub const NATIVE_TOPOLOGY: u8 = u8::MAX - 2;
+pub const NATIVE_TOPOLOGY: Number = OTHER - 2;
 
 /// No command has this number, or a greater one.
-pub(crate) const RESERVED: u8 = NATIVE_TOPOLOGY;
+pub(crate) const RESERVED: Number = NATIVE_TOPOLOGY;
 
-/// Numbers that a command may have: every one of eight bits, so that no index needs a check.
-const NUMBERS: usize = 1 << 8;
+/// Numbers that a command may have.
+const NUMBERS: usize = 320;
+
+/// Those that a command with keys may have: of eight bits, so that its index needs no check.
+pub(crate) const PLAIN_NUMBERS: usize = 1 << 8;
 
 /// Calls by the number of the command and by result.
 #[derive(Debug)]
@@ -61,32 +67,32 @@ pub(crate) struct Calls {
     /// By themselves, where the next command finds its count with one instruction.
     ok: [u64; NUMBERS],
     others: Box<[[u64; CallResult::ALL.len()]; NUMBERS]>,
+    /// The sum of the others.
+    failures: u64,
     /// How fast they come.
     pub(crate) pace: Pace,
 }
 
 impl Calls {
+    /// Counts a command with keys.
     #[inline]
-    pub(crate) fn count_ok(&mut self, number: u8) {
-        self.ok[usize::from(number)] += 1;
+    pub(crate) fn count_ok(&mut self, number: Number) {
+        debug_assert!(usize::from(number) < PLAIN_NUMBERS);
+        self.ok[usize::from(number) % PLAIN_NUMBERS] += 1;
     }
 
     #[cold]
-    pub(crate) fn count_error(&mut self, number: u8, reply: &[u8]) {
-        self.others[usize::from(number)][CallResult::of_error(reply) as usize] += 1;
+    pub(crate) fn count_error(&mut self, number: Number, reply: &[u8]) {
+        self.count(number, CallResult::of_error(reply));
     }
 
-    pub(crate) fn count(&mut self, number: u8, result: CallResult) {
+    pub(crate) fn count(&mut self, number: Number, result: CallResult) {
         match result {
-            CallResult::Ok => self.count_ok(number),
-            other => self.others[usize::from(number)][other as usize] += 1,
-        }
-    }
-
-    fn get(&self, number: usize, result: CallResult) -> u64 {
-        match result {
-            CallResult::Ok => self.ok[number],
-            other => self.others[number][other as usize],
+            CallResult::Ok => self.ok[usize::from(number)] += 1,
+            other => {
+                self.others[usize::from(number)][other as usize] += 1;
+                self.failures += 1;
+            }
         }
     }
 }
@@ -94,24 +100,35 @@ impl Calls {
 impl Default for Calls {
     fn default() -> Self {
         let others = Box::new([[0; CallResult::ALL.len()]; NUMBERS]);
-        Self { ok: [0; NUMBERS], others, pace: Pace::default() }
+        Self { ok: [0; NUMBERS], others, failures: 0, pace: Pace::default() }
     }
 }
 
 /// Calls as others see them.
 #[derive(Debug)]
-pub struct SharedCalls(Box<[[Gauge; CallResult::ALL.len()]]>);
+pub struct SharedCalls {
+    counts: Box<[[Gauge; CallResult::ALL.len()]]>,
+    /// While this stays, only what went well has to be published.
+    failures: Gauge,
+}
 
 impl SharedCalls {
     /// Calls so far of the command of this number that ended so.
-    pub fn get(&self, number: u8, result: CallResult) -> u64 {
-        self.0[usize::from(number)][result as usize].get()
+    pub fn get(&self, number: Number, result: CallResult) -> u64 {
+        self.counts[usize::from(number)][result as usize].get()
     }
 
     pub(crate) fn publish(&self, calls: &Calls) {
-        for (number, gauges) in self.0.iter().enumerate() {
-            for result in CallResult::ALL {
-                gauges[result as usize].set(calls.get(number, result));
+        for (gauges, ok) in self.counts.iter().zip(&calls.ok) {
+            gauges[CallResult::Ok as usize].set(*ok);
+        }
+        if self.failures.get() == calls.failures {
+            return;
+        }
+        self.failures.set(calls.failures);
+        for (gauges, others) in self.counts.iter().zip(&*calls.others) {
+            for result in [CallResult::Error, CallResult::Unserved] {
+                gauges[result as usize].set(others[result as usize]);
             }
         }
     }
@@ -119,7 +136,8 @@ impl SharedCalls {
 
 impl Default for SharedCalls {
     fn default() -> Self {
-        Self((0..NUMBERS).map(|_| Default::default()).collect())
+        let counts = (0..NUMBERS).map(|_| Default::default()).collect();
+        Self { counts, failures: Gauge::default() }
     }
 }
 
@@ -129,7 +147,7 @@ mod tests {
 
     #[test]
     fn each_command_has_a_number_of_its_own() {
-        let mut numbers: Vec<u8> = Vec::new();
+        let mut numbers: Vec<Number> = Vec::new();
         for command in crate::command::all() {
             numbers.push(command.number);
             numbers.extend(command.subcommands().iter().map(|sub| sub.number));

@@ -45,6 +45,12 @@ impl<'a> Args<'a> {
         Self { first: Some((index, hash)), ..self }
     }
 
+    /// The command whose name is the argument at `index`, which must be below [`Self::len`].
+    #[must_use]
+    pub fn starting_at(&self, index: usize) -> Self {
+        Self::new(self.buffer, &self.spans[index..])
+    }
+
     /// Number of arguments, the name included; never zero.
     #[expect(clippy::len_without_is_empty, reason = "there is always a name")]
     pub fn len(&self) -> usize {

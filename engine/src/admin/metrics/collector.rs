@@ -225,7 +225,7 @@ impl Collector for NodeCollector {
 }
 
 /// Every command as a label has it, with the number that it is counted by.
-fn names() -> impl Iterator<Item = (Proto, &'static str, u8)> {
+fn names() -> impl Iterator<Item = (Proto, &'static str, u16)> {
     let every = command::all().iter();
     let rows = every.flat_map(|row| std::iter::once(row).chain(row.subcommands()));
     let resp = rows.filter(|row| row.is_called()).map(|row| (row.name, row.number));

@@ -160,7 +160,7 @@ impl Reach<'_, '_> {
 
     fn check_keys(&mut self, command: &Command, args: &Args<'_>) -> Result<(), &'static str> {
         let database = self.keyspace.database();
-        for home in command.keys(args.len()).map(|index| database.home(args.get(index))) {
+        for home in command.keys(args).map(|index| database.home(args.get(index))) {
             if Some(home) != self.terms.slot {
                 self.wanted = self.terms.slot.is_none().then_some(home);
                 return Err(if self.is_placed { OTHER_SLOT } else { UNSTEADY });

@@ -143,7 +143,7 @@ fn slot_of_several(
 ) -> Option<(Slot, usize)> {
     match command.place {
         Place::Slot(_) | Place::Split(..) if command.keys.first != 0 => {
-            slot_of_all(command.keys(args.len()), database, args)
+            slot_of_all(command.keys(args), database, args)
         }
         Place::Script(_) => {
             slot_of_all(declared_keys(args.get(2), args.len()).ok()?, database, args)

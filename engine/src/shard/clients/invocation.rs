@@ -41,7 +41,7 @@ impl Invocation<'_> {
     pub(super) fn slot_in(&self, database: Database) -> Option<Slot> {
         match self.command.place {
             Place::Slot(_) | Place::Split(..) | Place::Across(_) => {
-                self.slot_of(self.command.keys(self.args.len()), database)
+                self.slot_of(self.command.keys(&self.args), database)
             }
             Place::Sweep(sweep) if sweep != Sweep::FlushAll => database.slot(),
             _ => None,

@@ -27,7 +27,7 @@ pub(super) fn misplaced_command(
     if let Some(slot) = slot {
         return moved(slots, context, door, slot);
     }
-    misplaced(slots, context, door, command.keys(args.len()).map(|index| slot_of(args.get(index))))
+    misplaced(slots, context, door, command.keys(args).map(|index| slot_of(args.get(index))))
 }
 
 /// Why a client at the cluster door must ask elsewhere, or in another way, for keys of these

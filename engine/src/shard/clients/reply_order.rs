@@ -7,7 +7,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::Offer;
 use piccolo_schema::time::Moment;
 
-use crate::measures::calls::CallResult;
+use crate::measures::calls::{CallResult, Number};
 use crate::measures::durations::Path;
 use crate::shard::context::Context;
 use crate::shard::slots::routes::Destination;
@@ -66,7 +66,7 @@ pub(crate) struct Pending {
     /// The client does not want to hear it.
     pub(crate) mute: bool,
     /// The number of its command and when that was taken in, if it is still to be counted.
-    pub(crate) called: Option<(u8, Moment)>,
+    pub(crate) called: Option<(Number, Moment)>,
 }
 
 impl Pending {

@@ -11,7 +11,7 @@ use super::native::state::Native;
 use super::reply_order::ReplyOrder;
 use crate::command::Refuse;
 use crate::command::run::discarded;
-use crate::measures::calls::CallResult;
+use crate::measures::calls::{CallResult, Number};
 use crate::resp::parse::Parser;
 use crate::shard::context::settings::Settings;
 use crate::shard::task::{Transaction, WatchList};
@@ -99,7 +99,7 @@ pub(crate) struct Session {
     /// Bytes of the command about the connection that is being run.
     pub(crate) asking_bytes: usize,
     /// The number of the command being run, until it is known when it is counted.
-    pub(crate) calling: Option<u8>,
+    pub(crate) calling: Option<Number>,
     /// What the last reply said at once told.
     pub(crate) said: CallResult,
     /// When the client last took bytes while too many were waiting for it.

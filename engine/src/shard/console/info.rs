@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use piccolo_schema::database::Database;
 
 use crate::command;
-use crate::measures::calls::CallResult;
+use crate::measures::calls::{CallResult, Number, OTHER};
 use crate::measures::counters::Shared;
 use crate::measures::pulse::Process;
 use crate::resp::Args;
@@ -73,7 +73,7 @@ pub(crate) fn counts(context: &Context) -> Baseline {
         |number| CallResult::ALL.map(|r| sum(context, |shared| shared.calls.get(number, r)));
     Baseline {
         counts: COUNTS.map(|(_, field)| sum(context, field)).into(),
-        calls: (0..=u8::MAX).map(calls).collect(),
+        calls: (0..=OTHER).map(calls).collect(),
     }
 }
 
@@ -198,7 +198,7 @@ fn stats(&Subject { context, baseline, .. }: &Subject<'_>, text: &mut String) {
     line(text, format_args!("instantaneous_ops_per_sec:{commands}"));
     line(text, format_args!("instantaneous_input_kbps:{:.2}", received as f64 / 1024.0));
     line(text, format_args!("instantaneous_output_kbps:{:.2}", sent as f64 / 1024.0));
-    let errors: u64 = (0..=u8::MAX).map(|number| called(baseline, &now, number).1).sum();
+    let errors: u64 = (0..=OTHER).map(|number| called(baseline, &now, number).1).sum();
     line(text, format_args!("total_error_replies:{errors}"));
     for absent in ["pubsub_channels", "pubsub_patterns", "latest_fork_usec"] {
         line(text, format_args!("{absent}:0"));
@@ -221,7 +221,7 @@ fn cpu(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
 }
 
 /// How often a command was called, and how often it was answered with an error.
-fn called(baseline: &Baseline, now: &Baseline, number: u8) -> (u64, u64) {
+fn called(baseline: &Baseline, now: &Baseline, number: Number) -> (u64, u64) {
     let of = |counts: &Baseline| counts.calls.get(usize::from(number)).copied().unwrap_or_default();
     let (now, from) = (of(now), of(baseline));
     let [ok, errors, unserved] = [0, 1, 2].map(|result| now[result].saturating_sub(from[result]));

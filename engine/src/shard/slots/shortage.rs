@@ -179,7 +179,7 @@ impl Slots {
         if !command.needs_memory() || self.makes_room(context) || !is_short_anywhere(context) {
             return false;
         }
-        let mut keys = command.keys(args.len()).map(|index| slot_of(args.get(index)));
+        let mut keys = command.keys(args).map(|index| slot_of(args.get(index)));
         slot.map_or_else(
             || keys.any(|slot| self.is_short_at(context, slot)),
             |slot| self.is_short_at(context, slot),

@@ -84,7 +84,7 @@ impl Split {
             merge,
             database,
             args: Some(args.kept(lender)),
-            keys: command.keys(args.len()).count(),
+            keys: command.keys(args).count(),
             places: Vec::new(),
             slots: BTreeMap::new(),
             parts: Vec::new(),

@@ -15,7 +15,7 @@ use crate::store;
 /// The name of the command by which a GET is counted, and which it is if it has to travel.
 const NAME: &str = "n.get";
 
-static NUMBER: LazyLock<u8> = LazyLock::new(|| number_of(NAME));
+static NUMBER: LazyLock<u16> = LazyLock::new(|| number_of(NAME));
 
 /// Bytes of a frame from which on it has several requests, or a long value. Looking ahead costs
 /// more than it gains for one.

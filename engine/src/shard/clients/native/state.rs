@@ -6,7 +6,7 @@ use piccolo_schema::kv::{Extent, ReplyBatch};
 
 use super::answer::AnswerKind;
 use crate::command;
-use crate::measures::calls::OTHER;
+use crate::measures::calls::{Number, OTHER};
 
 /// What a session of a native client has beside that of any other.
 #[derive(Debug, Default)]
@@ -46,6 +46,6 @@ pub(super) enum Owed {
 }
 
 /// The number that calls of an internal command are counted by.
-pub(super) fn number_of(name: &str) -> u8 {
+pub(super) fn number_of(name: &str) -> Number {
     command::find_internal(name.as_bytes()).map_or(OTHER, |found| found.number)
 }

@@ -1,0 +1,144 @@
+//! Which arguments of a command are keys.
+
+use std::ops::Range;
+
+use crate::resp::{Args, number};
+
+/// Every `step`th argument from `first` to `last`, unless the arguments themselves tell.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeySpec {
+    /// Index of the first, 0 if there are no keys.
+    pub first: u8,
+    /// Index of the last; if negative, counted from the end, -1 being the last argument. 0 if there
+    /// are no keys, or they are `movable`.
+    pub last: i8,
+    /// From one to the next, 0 if there are no keys.
+    pub step: u8,
+    /// How the arguments tell where the keys behind the first are.
+    pub movable: Option<Movable>,
+}
+
+/// What tells where keys are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Movable {
+    /// The argument at this index says how many follow it.
+    Count(u8),
+    /// One follows the last STORE among the options of SORT.
+    Store,
+}
+
+impl KeySpec {
+    /// As in `ZUNION 2 a b`.
+    pub const COUNTED: Self = Self::told(2, Movable::Count(1));
+    /// As in `ZUNIONSTORE destination 2 a b`.
+    pub const ONE_AND_COUNTED: Self = Self::told(1, Movable::Count(2));
+    /// As in `SORT a STORE destination`.
+    pub const ONE_AND_STORE: Self = Self::told(1, Movable::Store);
+
+    pub(super) const fn fixed(first: u8, last: i8, step: u8) -> Self {
+        Self { first, last, step, movable: None }
+    }
+
+    const fn told(first: u8, movable: Movable) -> Self {
+        Self { first, last: 0, step: 1, movable: Some(movable) }
+    }
+
+    /// Whether there is just one key, however many arguments.
+    #[inline]
+    pub fn is_one(self) -> bool {
+        self.first > 0 && self.first.cast_signed() == self.last
+    }
+
+    /// Those that can be found without reading any argument.
+    pub(super) fn without_movable(self) -> Self {
+        match self.movable {
+            None => self,
+            Some(_) if self.first == 1 => Self::fixed(1, 1, 1),
+            Some(_) => Self::fixed(0, 0, 0),
+        }
+    }
+
+    /// Their indices. Where a count is wrong, the first stands alone: the command goes to its slot,
+    /// and is told there what is wrong.
+    #[inline]
+    pub(super) fn among(self, args: &Args<'_>) -> impl Iterator<Item = usize> + use<> {
+        let (first, arguments) = (usize::from(self.first), args.len());
+        let behind_last = match usize::try_from(self.last) {
+            Ok(0) if self.movable.is_some() => first + 1,
+            Ok(0) => 0,
+            Ok(last) => arguments.min(last + 1),
+            Err(_) => (arguments + 1).saturating_sub(usize::from(self.last.unsigned_abs())),
+        };
+        let told = self.movable.and_then(|movable| movable.among(args)).unwrap_or_default();
+        let fixed = (first..behind_last).step_by(usize::from(self.step.max(1)));
+        fixed.chain(told.start.max(behind_last)..told.end)
+    }
+}
+
+impl Movable {
+    /// The indices of the keys that it tells of; `None` if a count is wrong.
+    pub(super) fn among(self, args: &Args<'_>) -> Option<Range<usize>> {
+        match self {
+            Self::Count(at) => counted(args, at.into()),
+            Self::Store => Some(stored(args)),
+        }
+    }
+}
+
+fn counted(args: &Args<'_>, at: usize) -> Option<Range<usize>> {
+    let count = usize::try_from(number::parse_i64(args.get(at))?).ok()?;
+    (1..args.len() - at).contains(&count).then(|| at + 1..at + 1 + count)
+}
+
+fn stored(args: &Args<'_>) -> Range<usize> {
+    let (mut at, mut found) = (2, 0..0);
+    while at + 1 < args.len() {
+        let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+        if is(b"store") {
+            found = at + 1..at + 2;
+        }
+        // A key or a pattern may be spelt like an option.
+        at += 1 + usize::from(is(b"store") || is(b"by") || is(b"get"));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::{Limits, Parser};
+
+    fn keys(spec: KeySpec, line: &str) -> Vec<usize> {
+        let (line, mut spans) = (format!("{line}\n").into_bytes(), Vec::new());
+        Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
+        spec.among(&Args::new(&line, &spans)).collect()
+    }
+
+    #[test]
+    fn fixed_keys_are_where_the_row_has_them() {
+        assert_eq!(keys(KeySpec::fixed(1, 1, 1), "set a 1 ex 5"), [1]);
+        assert_eq!(keys(KeySpec::fixed(1, -1, 1), "mget a b c"), [1, 2, 3]);
+        assert_eq!(keys(KeySpec::fixed(1, -1, 2), "mset a 1 b 2"), [1, 3]);
+        assert_eq!(keys(KeySpec::fixed(0, 0, 0), "ping a"), [0; 0]);
+        assert_eq!(keys(KeySpec::fixed(1, 1, 1), "get"), [0; 0]);
+        assert_eq!(keys(KeySpec::fixed(1, -1, 1), "del"), [0; 0]);
+    }
+
+    #[test]
+    fn a_count_says_how_many_follow_and_a_wrong_one_leaves_the_first() {
+        assert_eq!(keys(KeySpec::COUNTED, "zunion 2 a b withscores"), [2, 3]);
+        assert_eq!(keys(KeySpec::ONE_AND_COUNTED, "zunionstore d 2 a b"), [1, 3, 4]);
+        for count in ["0", "-1", "3", "x", "9223372036854775807"] {
+            assert_eq!(keys(KeySpec::COUNTED, &format!("zunion {count} a b")), [2]);
+            assert_eq!(keys(KeySpec::ONE_AND_COUNTED, &format!("zunionstore d {count} a b")), [1]);
+        }
+    }
+
+    #[test]
+    fn the_last_store_that_is_an_option_names_a_key() {
+        let keys = |line| keys(KeySpec::ONE_AND_STORE, line);
+        assert_eq!(keys("sort store store"), [1]);
+        assert_eq!(keys("sort a by store get store alpha"), [1]);
+        assert_eq!(keys("sort a store b limit 0 1 STORE store desc"), [1, 8]);
+    }
+}
