@@ -3,6 +3,7 @@
 
 mod bulk;
 mod changes;
+mod collections;
 
 use std::ops::Range;
 
@@ -53,6 +54,7 @@ pub struct Keyspace<'a> {
     lookups_paused: Option<&'a mut Lookups>,
     value_bytes_max: usize,
     policy: Policy,
+    takes_collections: bool,
     lender: Option<&'a Lender>,
     /// Nearly always `None`, which costs nothing to drop.
     cleared: Option<Vec<Tables>>,
@@ -80,6 +82,7 @@ impl<'a> Keyspace<'a> {
             lookups_paused: None,
             value_bytes_max: VALUE_BYTES_MAX,
             policy: Policy::Refuse,
+            takes_collections: true,
             lender: None,
             cleared: None,
         }
@@ -97,6 +100,13 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn with_policy(self, policy: Policy) -> Self {
         Self { policy, ..self }
+    }
+
+    /// Says whether collections may be created; they may unless said.
+    #[must_use]
+    #[inline]
+    pub fn with_collections(self, takes_collections: bool) -> Self {
+        Self { takes_collections, ..self }
     }
 
     /// Has long values taken from where the command lies, not copied.
@@ -251,7 +261,14 @@ impl<'a> Keyspace<'a> {
         if self.policy.counts_uses() {
             self.count_use(key);
         }
-        let entry = Entry { key: key.bytes, value, meta, expires, version: self.version };
+        let entry = Entry {
+            key: key.bytes,
+            value,
+            is_collection: false,
+            meta,
+            expires,
+            version: self.version,
+        };
         if value.len() < HELD_BYTES_MIN {
             self.tables.open.put(key.hash, &entry);
         } else {

@@ -36,5 +36,10 @@ pub const BRINGS_ENTRIES: u64 = 1 << 8;
 pub const WATCHING: u64 = 1 << 9;
 
 /// What this build can do.
-pub const SPOKEN: u64 =
-    DATABASES | SCRIPT_TEXTS | SHORT_HEARTBEATS | SHORT_CURSORS | MAKES_ROOM | ROLL_CALLS;
+pub const SPOKEN: u64 = DATABASES
+    | SCRIPT_TEXTS
+    | COLLECTIONS
+    | SHORT_HEARTBEATS
+    | SHORT_CURSORS
+    | MAKES_ROOM
+    | ROLL_CALLS;

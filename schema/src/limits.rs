@@ -31,6 +31,9 @@ pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
 /// way there and back takes as long as this much. Few in simulations, so that they meet it.
 pub const OFFERED_BYTES_MIN: usize = if cfg!(feature = "few-slots") { 12 } else { 256 << 10 };
 
+/// Elements of a collection that lies in its entry at most, as in Redis. Few in simulations.
+pub const PACKED_ELEMENTS_MAX: usize = if cfg!(feature = "few-slots") { 4 } else { 128 };
+
 /// Bytes of one change of a slot, as its followers are sent it, at most: what a frame takes.
 pub const CHANGE_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 

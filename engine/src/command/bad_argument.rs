@@ -1,10 +1,13 @@
 //! What is wrong with the arguments of a command, in the words of Redis.
 
 use crate::resp::{Reply, number};
+use crate::store::collection::Unfit;
 
 /// The client's fault, and nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BadArgument {
+    #[error(transparent)]
+    Unfit(#[from] Unfit),
     #[error("ERR syntax error")]
     Syntax,
     #[error("ERR value is not an integer or out of range")]
@@ -55,6 +58,12 @@ impl BadArgument {
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         reply.error(&self.to_string());
     }
+}
+
+/// Replies that a key holds another type.
+#[cold]
+pub(super) fn wrong_type(reply: &mut Reply<'_>) {
+    BadArgument::Unfit(Unfit::WrongType).write(reply);
 }
 
 /// The integer that an argument, or a value, spells.

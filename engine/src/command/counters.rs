@@ -34,7 +34,7 @@ pub(super) fn incrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &
 }
 
 pub(super) fn add(key: Key<'_>, by: i64, keyspace: &mut Keyspace<'_>) -> Result<i64, BadArgument> {
-    let (value, expires) = match keyspace.get(key) {
+    let (value, expires) = match keyspace.string(key)? {
         Some(entry) => (integer(entry.value)?, entry.expires),
         None => (0, None),
     };
@@ -45,7 +45,7 @@ pub(super) fn add(key: Key<'_>, by: i64, keyspace: &mut Keyspace<'_>) -> Result<
 
 fn add_float(key: Key<'_>, by: &[u8], keyspace: &mut Keyspace<'_>) -> Result<String, BadArgument> {
     let parse = |text| LongDouble::parse(text).ok_or(BadArgument::Float);
-    let (value, expires) = match keyspace.get(key) {
+    let (value, expires) = match keyspace.string(key)? {
         Some(entry) => (parse(entry.value)?, entry.expires),
         None => (LongDouble::ZERO, None),
     };

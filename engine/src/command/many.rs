@@ -15,8 +15,8 @@ pub(super) fn mget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
             return reply.too_long(REPLY_BYTES_MAX);
         }
         match keyspace.get(key_at(args, keyspace, index)) {
-            Some(entry) => reply.bulk(entry.value),
-            None => reply.null(),
+            Some(entry) if !entry.is_collection => reply.bulk(entry.value),
+            _ => reply.null(),
         }
     }
 }
@@ -44,7 +44,7 @@ pub(super) fn del(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Repl
     count(args, keyspace, reply, remove);
 }
 
-/// Entries are small enough to be dropped at once, so this is DEL.
+/// This is DEL: even a large collection is few allocations.
 pub(super) fn unlink(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     del(args, keyspace, reply);
 }

@@ -19,7 +19,7 @@ use piccolo_schema::kv::{Condition, Expiry, GetKind, Op, Value};
 use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
 
-use super::bad_argument::BadArgument;
+use super::bad_argument::{BadArgument, wrong_type};
 use super::{counters, key_at, strings};
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::{Args, Reply, number};
@@ -131,6 +131,9 @@ fn holds(condition: Condition, entry: Option<&Entry<'_>>) -> bool {
 
 pub(super) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let Some(entry) = keyspace.get(key_at(args, keyspace, 1)) else { return reply.null() };
+    if entry.is_collection {
+        return wrong_type(reply);
+    }
     let whole = match args.get(2) {
         b"whole" => true,
         b"head" => false,

@@ -4,6 +4,7 @@ use super::bad_argument::{BadArgument, integer};
 use super::key_at;
 use crate::keyspace::Keyspace;
 use crate::resp::{Args, Reply, number};
+use crate::store::collection::{Collection, Kind};
 
 /// Bytes of the longest value that Redis embeds in its object (source: redis, object.c).
 const EMBEDDED_BYTES_MAX: usize = 44;
@@ -11,11 +12,28 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 /// OBJECT ENCODING: what Redis would make of this value if SET wrote it. Redis itself says `raw`
 /// for a value that APPEND or SETRANGE has touched; that is not kept here.
 pub(super) fn encoding(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    match keyspace.look(key_at(args, keyspace, 2)) {
+    let key = key_at(args, keyspace, 2);
+    keyspace.expire(key);
+    if let Ok(Some(collection)) = keyspace.peek(key) {
+        return reply.bulk(encoding_of(collection).as_bytes());
+    }
+    match keyspace.look(key) {
         Some(entry) if number::parse_i64(entry.value).is_some() => reply.bulk(b"int"),
         Some(entry) if entry.value.len() <= EMBEDDED_BYTES_MAX => reply.bulk(b"embstr"),
         Some(_) => reply.bulk(b"raw"),
         None => reply.null(),
+    }
+}
+
+/// The word of Redis 7.2 for a small or a large one.
+fn encoding_of(collection: Collection<'_>) -> &'static str {
+    let are_integers = || collection.iter().all(|member| number::parse_i64(member.name).is_some());
+    match (collection.kind(), collection.is_large()) {
+        (Kind::Set, false) if are_integers() => "intset",
+        (_, false) => "listpack",
+        (Kind::Hash | Kind::Set, true) => "hashtable",
+        (Kind::List, true) => "quicklist",
+        (Kind::SortedSet, true) => "skiplist",
     }
 }
 
@@ -55,7 +73,7 @@ pub(super) fn memory_usage(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: 
     }
 }
 
-/// A string is not sampled, but the words are checked like those of Redis.
+/// Nothing is sampled, but the words are checked like those of Redis.
 fn samples(args: &Args<'_>) -> Result<(), BadArgument> {
     let mut index = 3;
     while index < args.len() {

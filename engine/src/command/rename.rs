@@ -1,7 +1,6 @@
 //! Commands that carry an entry from one key to another of its slot.
 
 use piccolo_schema::database::Database;
-use piccolo_schema::time::UnixMillis;
 
 use super::bad_argument::BadArgument;
 use super::databases;
@@ -11,26 +10,23 @@ use crate::resp::{Args, Reply};
 
 pub(super) fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (from, to) = both(args, keyspace);
-    match held(from, keyspace) {
-        Some(_) if from.bytes == to.bytes => reply.ok(),
-        Some(held) => {
-            keyspace.remove(from);
-            held.put(to, keyspace);
-            reply.ok();
-        }
-        None => BadArgument::NoSuchKey.write(reply),
+    if keyspace.get(from).is_none() {
+        return BadArgument::NoSuchKey.write(reply);
     }
+    if from.bytes != to.bytes {
+        carry(from, (keyspace.database(), to), Way::Move, keyspace);
+    }
+    reply.ok();
 }
 
 pub(super) fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (from, to) = both(args, keyspace);
-    let Some(held) = held(from, keyspace) else {
+    if keyspace.get(from).is_none() {
         return BadArgument::NoSuchKey.write(reply);
-    };
+    }
     let free = keyspace.get(to).is_none();
     if free {
-        keyspace.remove(from);
-        held.put(to, keyspace);
+        carry(from, (keyspace.database(), to), Way::Move, keyspace);
     }
     reply.integer(i64::from(free));
 }
@@ -39,7 +35,7 @@ pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     let (from, to) = both(args, keyspace);
     match copy_options(args, keyspace.database()) {
         Ok((database, replace)) => {
-            copy_to(from, (database, to), replace, keyspace, reply);
+            carry_if_free(from, (database, to), Way::Copy { replace }, keyspace, reply);
         }
         Err(text) => reply.error(text),
     }
@@ -51,58 +47,61 @@ pub(super) fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
         Ok(database) => database,
         Err(text) => return reply.error(text),
     };
-    if copy_to(key, (database, key), false, keyspace, reply) {
-        keyspace.remove(key);
-    }
+    carry_if_free(key, (database, key), Way::Move, keyspace, reply);
 }
 
-/// Replies, and returns, whether an entry was copied.
-fn copy_to(
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Move,
+    Copy { replace: bool },
+}
+
+/// Replies whether there was an entry to carry, and a place for it.
+fn carry_if_free(
     from: Key<'_>,
     (database, to): (Database, Key<'_>),
-    replace: bool,
+    way: Way,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
-) -> bool {
+) {
     let own = keyspace.database();
     if (own, from.bytes) == (database, to.bytes) {
-        BadArgument::SameKey.write(reply);
-        return false;
+        return BadArgument::SameKey.write(reply);
     }
-    let held = held(from, keyspace);
+    let is_there = keyspace.get(from).is_some();
     keyspace.select(database);
-    let copied = held.filter(|_| replace || keyspace.get(to).is_none());
-    if let Some(entry) = &copied {
-        entry.put(to, keyspace);
-    }
+    let goes = is_there && (way == Way::Copy { replace: true } || keyspace.get(to).is_none());
     keyspace.select(own);
-    reply.integer(copied.is_some().into());
-    copied.is_some()
+    if goes {
+        carry(from, (database, to), way, keyspace);
+    }
+    reply.integer(goes.into());
 }
 
 fn both<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<'a>, Key<'a>) {
     (key_at(args, keyspace, 1), key_at(args, keyspace, 2))
 }
 
-/// What a key holds. Copied: writing the one key may move the other's entry.
-struct CopiedEntry {
-    value: Vec<u8>,
-    meta: Vec<u8>,
-    expires: Option<UnixMillis>,
-}
-
-impl CopiedEntry {
-    fn put(&self, to: Key<'_>, keyspace: &mut Keyspace<'_>) {
-        keyspace.put_meta(to, &self.value, &self.meta, self.expires);
+fn carry(
+    from: Key<'_>,
+    (database, to): (Database, Key<'_>),
+    way: Way,
+    keyspace: &mut Keyspace<'_>,
+) {
+    let own = keyspace.database();
+    let Some(entry) = keyspace.look(from) else { return };
+    // Copied: writing the one key may move the other's entry.
+    let (value, meta, expires) = (entry.value.to_vec(), entry.meta.to_vec(), entry.expires);
+    let collection = keyspace.take_collection(from, way != Way::Move);
+    if way == Way::Move {
+        keyspace.remove(from);
     }
-}
-
-fn held(key: Key<'_>, keyspace: &mut Keyspace<'_>) -> Option<CopiedEntry> {
-    keyspace.get(key).map(|entry| CopiedEntry {
-        value: entry.value.to_vec(),
-        meta: entry.meta.to_vec(),
-        expires: entry.expires,
-    })
+    keyspace.select(database);
+    match collection {
+        Some(collection) => keyspace.put_collection(to, collection, expires),
+        None => keyspace.put_meta(to, &value, &meta, expires),
+    }
+    keyspace.select(own);
 }
 
 /// Reads `[DB number] [REPLACE]`: where the other key is, and whether it may be written over.

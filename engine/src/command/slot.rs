@@ -8,7 +8,7 @@ use super::sweep_options::ScanOptions;
 use super::{glob, key_at};
 use crate::keyspace::Keyspace;
 use crate::resp::{Args, Reply, number};
-use crate::store::WALK_BITS;
+use crate::store::{Entry, WALK_BITS};
 
 /// Entries that one step of a SCAN looks at, at most, whatever COUNT asks for: about a
 /// millisecond of work.
@@ -19,8 +19,8 @@ const SCAN_BYTES_MAX: usize = FRAME_BYTES_AIM;
 
 /// TYPE
 pub(super) fn kind(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let there = keyspace.get(key_at(args, keyspace, 1)).is_some();
-    reply.status(if there { "string" } else { "none" });
+    let entry = keyspace.get(key_at(args, keyspace, 1));
+    reply.status(entry.map_or("none", |entry| entry.type_name()));
 }
 
 /// `EXPECT key version`: 1 if the key has this version, 0 standing for no key; else 0.
@@ -77,7 +77,7 @@ pub(super) fn scan_whole(
 pub(super) fn keys(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let pattern = args.get(1);
     let mut found = Found::default();
-    keyspace.walk(0, usize::MAX, |_, key| {
+    keyspace.walk(0, usize::MAX, |Entry { key, .. }| {
         if glob::matches(pattern, key) {
             found.push(key);
         }
@@ -99,7 +99,7 @@ pub(super) fn random(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 pub(super) fn key_behind(seed: u64, keyspace: &Keyspace<'_>, reply: &mut Reply<'_>) {
     let mut chosen = None;
     for from in [seed, 0] {
-        keyspace.walk(from, usize::MAX, |_, key| {
+        keyspace.walk(from, usize::MAX, |Entry { key, .. }| {
             // Entries of equal hash come together even after the first.
             chosen.get_or_insert_with(|| key.to_vec());
             false
@@ -140,8 +140,7 @@ struct ScanStep<'a> {
     from: u64,
     entries_max: usize,
     pattern: Option<&'a [u8]>,
-    /// Whether the type asked for is the only one there is.
-    strings: bool,
+    type_name: Option<&'a [u8]>,
 }
 
 impl<'a> ScanStep<'a> {
@@ -153,13 +152,13 @@ impl<'a> ScanStep<'a> {
 
     fn new(from: u64, count: usize, mut filter: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
         let entries_max = count.clamp(1, SCAN_ENTRIES_MAX);
-        let mut scan = Self { from, entries_max, pattern: None, strings: true };
+        let mut scan = Self { from, entries_max, pattern: None, type_name: None };
         while let Some(word) = filter.next() {
             let operand = filter.next()?;
             if word.eq_ignore_ascii_case(b"match") {
                 scan.pattern = Some(operand);
             } else if word.eq_ignore_ascii_case(b"type") {
-                scan.strings = operand.eq_ignore_ascii_case(b"string");
+                scan.type_name = Some(operand);
             } else {
                 return None;
             }
@@ -170,8 +169,11 @@ impl<'a> ScanStep<'a> {
     /// The hash to go on from, and the keys.
     fn take(&self, keyspace: &Keyspace<'_>) -> (Option<u64>, Found) {
         let mut found = Found::default();
-        let next = keyspace.walk(self.from, self.entries_max, |_, key| {
-            if self.strings && self.pattern.is_none_or(|pattern| glob::matches(pattern, key)) {
+        let next = keyspace.walk(self.from, self.entries_max, |entry @ Entry { key, .. }| {
+            let is_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
+            if self.type_name.is_none_or(is_type)
+                && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
+            {
                 found.push(key);
             }
             found.bulks.len() < SCAN_BYTES_MAX

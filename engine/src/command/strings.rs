@@ -2,12 +2,13 @@
 
 use piccolo_schema::time::UnixMillis;
 
-use super::bad_argument::{BadArgument, integer, write_integer};
+use super::bad_argument::{BadArgument, integer, write_integer, wrong_type};
 use super::key_at;
 use super::options::{self, Condition, Expiry, Options, Unit};
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::{Args, Reply};
-use crate::store::HELD_BYTES_MIN;
+use crate::store::collection::Unfit;
+use crate::store::{Entry, HELD_BYTES_MIN};
 
 pub(super) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     write_value(keyspace, key_at(args, keyspace, 1), reply);
@@ -49,8 +50,9 @@ pub(super) fn getset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 
 pub(super) fn getdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
-    write_value(keyspace, key, reply);
-    keyspace.remove(key);
+    if write_value(keyspace, key, reply) {
+        keyspace.remove(key);
+    }
 }
 
 pub(super) fn getex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
@@ -61,6 +63,9 @@ pub(super) fn getex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     };
     let now = keyspace.now();
     let Some(entry) = keyspace.get(key) else { return reply.null() };
+    if entry.is_collection {
+        return wrong_type(reply);
+    }
     let expiry = match judge(now) {
         Ok(expiry) => expiry,
         Err(error) => return error.write(reply),
@@ -91,24 +96,24 @@ pub(super) fn delex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
         4 => return BadArgument::Condition.write(reply),
         _ => return BadArgument::Arity("delex").write(reply),
     };
-    reply.integer(i64::from(remove_if(condition, key, keyspace)));
+    write_integer(remove_if(condition, key, keyspace), reply);
 }
 
 /// `DELIFEQ key value`
 pub(super) fn delifeq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
-    reply.integer(i64::from(remove_if(Condition::Equals(args.get(2)), key, keyspace)));
+    write_integer(remove_if(Condition::Equals(args.get(2)), key, keyspace), reply);
 }
 
 pub(super) fn strlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let entry = keyspace.get(key_at(args, keyspace, 1));
+    let Ok(entry) = keyspace.string(key_at(args, keyspace, 1)) else { return wrong_type(reply) };
     reply.integer(entry.map_or(0, |entry| entry.value.len() as i64));
 }
 
 pub(super) fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (key, more) = (key_at(args, keyspace, 1), args.get(2));
     if more.is_empty()
-        && let Some(expires) = keyspace.get(key).map(|entry| entry.expires)
+        && let Ok(Some(Entry { expires, .. })) = keyspace.string(key)
     {
         // As in Redis, who watches the key is told.
         keyspace.set_expires(key, expires);
@@ -130,7 +135,8 @@ pub(super) fn getrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
         (Ok(start), Ok(end)) => (start, end),
         (Err(error), _) | (_, Err(error)) => return error.write(reply),
     };
-    let value = keyspace.get(key).map_or(&b""[..], |entry| entry.value);
+    let Ok(entry) = keyspace.string(key) else { return wrong_type(reply) };
+    let value = entry.map_or(&b""[..], |entry| entry.value);
     reply.bulk(range(value, start, end));
 }
 
@@ -139,19 +145,37 @@ pub(super) fn substr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     getrange(args, keyspace, reply);
 }
 
+/// Returns false if the key holds a collection.
 #[inline]
-fn write_value(keyspace: &mut Keyspace<'_>, key: Key<'_>, reply: &mut Reply<'_>) {
+fn write_value(keyspace: &mut Keyspace<'_>, key: Key<'_>, reply: &mut Reply<'_>) -> bool {
     match keyspace.get(key) {
+        Some(entry) if entry.is_collection => {
+            wrong_type(reply);
+            return false;
+        }
         Some(entry) if entry.value.len() < HELD_BYTES_MIN => reply.bulk(entry.value),
         Some(_) => keyspace.held(key).into_iter().for_each(|value| reply.shared(value)),
         None => reply.null(),
     }
+    true
 }
 
-/// Returns whether there was an entry for which the condition held.
-fn remove_if(condition: Condition<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -> bool {
-    let holds = condition.holds(keyspace.get(key).map(|entry| entry.value));
-    holds && keyspace.remove(key)
+/// Returns 1 if there was an entry for which the condition held, else 0.
+fn remove_if(
+    condition: Condition<'_>,
+    key: Key<'_>,
+    keyspace: &mut Keyspace<'_>,
+) -> Result<i64, BadArgument> {
+    Ok((holds(condition, keyspace.get(key))? && keyspace.remove(key)).into())
+}
+
+fn holds(condition: Condition<'_>, entry: Option<Entry<'_>>) -> Result<bool, Unfit> {
+    match (condition, entry) {
+        (Condition::Equals(_) | Condition::Differs(_), Some(entry)) if entry.is_collection => {
+            Err(Unfit::WrongType)
+        }
+        _ => Ok(condition.holds(entry.map(|entry| entry.value))),
+    }
 }
 
 fn set_with(
@@ -162,8 +186,9 @@ fn set_with(
     reply: &mut Reply<'_>,
 ) {
     let old = keyspace.get(key);
-    let holds = options.condition.holds(old.map(|entry| entry.value));
+    let Ok(holds) = holds(options.condition, old) else { return wrong_type(reply) };
     match old {
+        Some(old) if options.get && old.is_collection => return wrong_type(reply),
         Some(old) if options.get => reply.bulk(old.value),
         None if options.get => reply.null(),
         _ if holds => reply.ok(),
@@ -219,7 +244,7 @@ pub(super) fn write_at(
     keyspace: &mut Keyspace<'_>,
 ) -> Result<i64, BadArgument> {
     let bytes_max = keyspace.value_bytes_max();
-    let old = keyspace.get(key);
+    let old = keyspace.string(key)?;
     let old_bytes = old.map_or(0, |entry| entry.value.len());
     if patch.is_empty() && (offset.is_some() || old.is_some()) {
         return Ok(old_bytes as i64);

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 /// The format that is written, and the newest that is read.
-pub(super) const FORMAT: u16 = 2;
+pub(super) const FORMAT: u16 = 3;
 
 const WAY_OUT: &str = "start the node on a backup, or on what `piccolo backup --up-to-damage` \
                        saves of this directory; where other nodes have copies, on an empty one";

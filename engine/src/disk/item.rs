@@ -54,7 +54,7 @@ impl<'a> LogItem<'a> {
             }
             Self::Piece { cursor, records } => {
                 begin(PIECE);
-                // Its second half is the place within a value, and every value is whole.
+                // Its second half is spare: a reader needs no place within a collection.
                 to.extend(u128::from(cursor).to_le_bytes());
                 write_counted(records, to);
             }

@@ -76,7 +76,7 @@ impl Keyspace<'_> {
         self.cleared.take().unwrap_or_default()
     }
 
-    /// Visits (hash, key) of live entries in the order of their hash, from the first whose hash
+    /// Visits live entries in the order of their hash, from the first whose hash
     /// is at least `from`, until `visit` returns false or about `entries_max` entries, ended ones
     /// included, were looked at. Entries of equal hash are visited together even then. Returns
     /// the hash to go on from, `None` at the end.
@@ -84,13 +84,13 @@ impl Keyspace<'_> {
         &self,
         from: u64,
         entries_max: usize,
-        mut visit: impl FnMut(u64, &[u8]) -> bool,
+        mut visit: impl FnMut(Entry<'_>) -> bool,
     ) -> Option<u64> {
         let (mut seen, mut go_on) = (0, true);
-        self.tables.open.walk_in_steps(&self.hasher, from, |hash, entry| {
+        self.tables.open.walk_in_steps(&self.hasher, from, |_, entry| {
             seen += 1;
             if entry.expires.is_none_or(|at| at > self.now) {
-                go_on &= visit(hash, entry.key);
+                go_on &= visit(entry);
             }
             go_on && seen < entries_max
         })

@@ -4,13 +4,18 @@ use std::ops::Range;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
+use piccolo_schema::time::UnixMillis;
 
 use super::{Key, Keyspace};
-use crate::store::record::{Patch, Record};
+use crate::store::collection::Kind;
+use crate::store::record::{Alter, Patch, Record};
 use crate::store::{Entry, Tables};
 
 /// Bytes of a value from which on those who follow are told only what has changed in it.
 const PATCHED_BYTES_MIN: usize = 256;
+
+/// Bytes of memory for operations that are kept from one command to the next.
+const OPERATIONS_BYTES_KEPT: usize = 64 << 10;
 
 /// What a command changed, as records, with the hash of each record's key: a snapshot under way
 /// needs only those behind its cursor.
@@ -22,6 +27,8 @@ pub struct Changes {
     pub spans: Vec<(u64, Range<usize>)>,
     /// There were more than [`CHANGE_BYTES_MAX`], and they are not kept.
     pub too_long: bool,
+    /// What has been done to the collection that is being changed.
+    pub(super) operations: Vec<u8>,
 }
 
 impl Changes {
@@ -35,6 +42,11 @@ impl Changes {
         if self.records.len() > CHANGE_BYTES_MAX {
             *self = Self { too_long: true, ..Self::default() };
         }
+    }
+
+    pub(super) fn forget_operations(&mut self) {
+        self.operations.clear();
+        self.operations.shrink_to(OPERATIONS_BYTES_KEPT);
     }
 
     /// Makes room for the next.
@@ -71,6 +83,9 @@ impl Keyspace<'_> {
         self.dirty = true;
         let Some(changes) = &mut self.changes else { return };
         let Some(entry) = self.tables.open.get(key.hash, key.bytes) else { return };
+        if let Some(kind) = entry.kind() {
+            return self.altered(key, kind, entry.expires);
+        }
         if entry.value.len() < PATCHED_BYTES_MIN {
             return changes.push(self.tables.database(), key.hash, &Record::Put(entry));
         }
@@ -81,6 +96,16 @@ impl Keyspace<'_> {
             key.hash,
             &Record::Patch(Patch { key: name, offset, bytes, expires, version }),
         );
+    }
+
+    /// The key holds a collection, to which the operations were done that are noted.
+    pub(super) fn altered(&mut self, key: Key<'_>, kind: Kind, expires: Option<UnixMillis>) {
+        self.dirty = true;
+        let Some(changes) = &mut self.changes else { return };
+        let (operations, version) = (std::mem::take(&mut changes.operations), self.version);
+        let alter = Alter { key: key.bytes, kind, operations: &operations, expires, version };
+        changes.push(self.tables.database(), key.hash, &Record::Alter(alter));
+        changes.operations = operations;
     }
 
     pub(super) fn changed_as_stored(&mut self, key: Key<'_>) {

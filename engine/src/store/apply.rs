@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use piccolo_schema::database::Database;
 
-use super::record::{self, Patch, Record};
+use super::collection::{Editor, OwnedCollection};
+use super::record::{self, Alter, Patch, Record};
 use super::{HELD_BYTES_MIN, KeyHasher, SlotTable, Tables};
 use crate::lender::Lender;
 
@@ -46,12 +47,30 @@ pub(crate) fn apply_record(
             };
         }
         Record::Patch(patch) => apply_patch(table, hasher, patch)?,
+        Record::Alter(alter) => apply_alter(tables, hasher, alter)?,
         Record::Delete(key) => {
             table.remove(hasher.hash(key), key);
         }
         Record::Clear => return Ok(Some(tables.take_open())),
     }
     Ok(None)
+}
+
+fn apply_alter(
+    tables: &mut Tables,
+    hasher: KeyHasher,
+    alter: &Alter<'_>,
+) -> Result<(), record::NotARecord> {
+    let Alter { key, kind, operations, expires, version } = *alter;
+    let hash = hasher.hash(key);
+    if tables.open.get(hash, key).is_some_and(|entry| entry.kind() != Some(kind)) {
+        return Err(record::NotARecord);
+    }
+    let mut collection =
+        tables.open.take_collection(hash, key).unwrap_or_else(|| OwnedCollection::new(kind));
+    let read = Editor::new(&mut collection, &hasher, None).repeat(operations);
+    tables.put_collection(hash, key, collection, expires, version);
+    read.ok_or(record::NotARecord)
 }
 
 /// Changes an entry as its leader has, where it was the same.
@@ -68,7 +87,8 @@ fn apply_patch(
             .then_some(())
             .ok_or(record::NotARecord);
     }
-    let mut value = table.get(hash, key).ok_or(record::NotARecord)?.value.to_vec();
+    let string = table.get(hash, key).filter(|entry| !entry.is_collection);
+    let mut value = string.ok_or(record::NotARecord)?.value.to_vec();
     value.resize(value.len().max(offset + bytes.len()), 0);
     value[offset..offset + bytes.len()].copy_from_slice(bytes);
     table.put_value(hash, key, &value, expires, version);
@@ -134,7 +154,7 @@ mod tests {
         let hasher = KeyHasher::new(ClusterId(7));
         let (mut table, mut records) = (Tables::new(), Vec::new());
         let value = &vec![b'x'; HELD_BYTES_MIN][..];
-        let entry = Entry { key: b"k", value, meta: b"", expires: None, version: Version::ZERO };
+        let entry = Entry::new(b"k", value, Version::ZERO);
         Record::Put(entry).write(&mut records);
         let records = Bytes::from(records);
         apply(&mut table, hasher, &records, &mut Vec::new()).unwrap();

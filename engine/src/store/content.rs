@@ -4,6 +4,9 @@ use bytes::Bytes;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
+use super::collection::Large;
+use super::held::Held;
+use super::shape::HELD_BYTES_MIN;
 use crate::long::{Long, Stored};
 
 /// What a value is written from.
@@ -12,25 +15,46 @@ pub(super) enum Value<'a> {
     Copy(&'a [u8]),
     /// These bytes, which are not copied if there are many.
     Share(Long),
+    /// A collection, packed.
+    Small(&'a [u8]),
+    /// A collection in pages.
+    Large(Box<Large>),
 }
 
 impl Value<'_> {
+    /// Its bytes, as the shape of its entry has them.
     #[inline]
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Copy(bytes) => bytes.len(),
-            Self::Share(bytes) => bytes.len(),
+            Self::Large(_) => HELD_BYTES_MIN,
+            _ => self.bytes().len(),
         }
     }
 
-    /// The value in memory of its own.
+    /// What stands in its entry, unless it is held.
+    #[inline]
+    pub(super) fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Copy(bytes) | Self::Small(bytes) => bytes,
+            Self::Share(bytes) => bytes,
+            Self::Large(_) => &[],
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_collection(&self) -> bool {
+        matches!(self, Self::Small(_) | Self::Large(_))
+    }
+
+    /// The value in memory of its own. No small collection is long enough for that.
     #[cold]
-    pub(super) fn hold(self) -> Stored {
-        let value = match self {
-            Self::Copy(bytes) => Bytes::copy_from_slice(bytes).into(),
-            Self::Share(value) => value,
+    pub(super) fn hold(self) -> Held {
+        let string = match self {
+            Self::Copy(bytes) | Self::Small(bytes) => Bytes::copy_from_slice(bytes).into(),
+            Self::Share(string) => string,
+            Self::Large(large) => return Held::collection(large),
         };
-        Stored::from(value)
+        Held::String(Stored::from(string))
     }
 }
 

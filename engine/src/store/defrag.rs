@@ -48,7 +48,7 @@ mod tests {
     fn entry<'a>(number: u32, key: &'a [u8], value: &'a [u8]) -> Entry<'a> {
         let ends = number.is_multiple_of(3).then_some(UnixMillis(u64::from(number)));
         let meta = if number.is_multiple_of(5) { &b"text/plain"[..] } else { b"" };
-        Entry { key, value, meta, expires: ends, version: Version::ZERO }
+        Entry { key, value, is_collection: false, meta, expires: ends, version: Version::ZERO }
     }
 
     /// Goes over all of it in small steps. Returns the bytes moved.

@@ -1,6 +1,6 @@
 //! The parts of a slot that has more than one: found by the top bits of the hash.
 
-use super::part::{DEPTH_MAX, ENTRIES_MAX, Part};
+use super::part::{DEPTH_MAX, DROPPED_BYTES_AIM, ENTRIES_MAX, Part};
 
 /// Parts by the top `depth` bits of the hash: one cell for each value of those.
 ///
@@ -107,6 +107,7 @@ impl Directory {
         let (mut dropped, mut bytes) = (0, 0);
         while let Some(part) = self.cells.last_mut()
             && dropped < entries_max
+            && bytes < DROPPED_BYTES_AIM
         {
             self.bucket_bytes -= part.bucket_bytes();
             let step = part.drop_step(entries_max - dropped);

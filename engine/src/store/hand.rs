@@ -162,7 +162,14 @@ mod tests {
         for number in 0..keys {
             let (key, expires) = (number.to_be_bytes(), ends(number).map(UnixMillis));
             let version = Version::ZERO;
-            let entry = Entry { key: &key, value: b"value", meta: b"", expires, version };
+            let entry = Entry {
+                key: &key,
+                value: b"value",
+                is_collection: false,
+                meta: b"",
+                expires,
+                version,
+            };
             tables[number as usize % 4].put(HASHER.hash(&key), &entry);
         }
         tables

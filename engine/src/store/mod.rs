@@ -6,12 +6,14 @@
 
 pub(crate) mod apply;
 mod buckets;
+pub mod collection;
 mod content;
 mod defrag;
 mod directory;
 mod entry;
 mod hand;
 pub mod hash;
+mod held;
 mod part;
 mod policy;
 mod prefetch;

@@ -11,7 +11,6 @@ use super::buckets::Buckets;
 use super::content::Content;
 use super::raw::Handle;
 use super::use_count::USES_MAX;
-use crate::long::Long;
 
 /// Bits of a tag.
 const TAG_BITS: u32 = 16;
@@ -25,6 +24,9 @@ pub(super) const ENTRIES_MAX: u16 = 3072;
 /// one slot. Only from there on parts grow beyond [`ENTRIES_MAX`]. An entry keeps 14 bits behind
 /// its first tag, so this is at most 14.
 pub(super) const DEPTH_MAX: u8 = 14;
+/// Bytes after which a step of dropping ends, however few entries they were: collections are many
+/// allocations each.
+pub(super) const DROPPED_BYTES_AIM: usize = 8 << 20;
 
 /// Entries whose hashes share their top bits.
 pub(super) struct Part {
@@ -117,7 +119,7 @@ impl Part {
 
     /// How often the entry under `key` was used of late.
     pub(super) fn uses(&self, hash: u64, key: &[u8]) -> Option<u8> {
-        self.buckets[self.seek(hash, key).ok()?].as_ref().map(Handle::uses)
+        self.handle(hash, key).map(Handle::uses)
     }
 
     /// What is in a bucket that [`Self::gather`] found.
@@ -125,14 +127,15 @@ impl Part {
         self.buckets[index].as_mut()
     }
 
-    /// The value of the entry under `key`, if that is held by reference.
-    pub(super) fn held(&self, hash: u64, key: &[u8]) -> Option<&Long> {
-        self.buckets[self.seek(hash, key).ok()?].as_ref().and_then(Handle::held)
+    /// The entry under `key` as it lies in memory.
+    #[inline]
+    pub(super) fn handle(&self, hash: u64, key: &[u8]) -> Option<&Handle> {
+        self.buckets[self.seek(hash, key).ok()?].as_ref()
     }
 
     /// Bytes of the entry under `key`.
     pub(super) fn entry_bytes_of(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.buckets[self.seek(hash, key).ok()?].as_ref().map(Handle::bytes)
+        self.handle(hash, key).map(Handle::bytes)
     }
 
     /// The entry under `key` to be changed, or where it can be put while the part is not changed:
@@ -198,6 +201,9 @@ impl Part {
         for handle in handles.take(entries_max) {
             dropped += 1;
             bytes += handle.bytes();
+            if bytes >= DROPPED_BYTES_AIM {
+                break;
+            }
         }
         self.used -= dropped as u16;
         if self.used == 0 {

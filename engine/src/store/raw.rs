@@ -13,10 +13,10 @@ use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
 use super::content::{Content, Meta, Value};
+use super::held::Held;
 use super::prefetch::prefetch_line;
 use super::shape::Shape;
 use crate::allocator;
-use crate::long::{Long, Stored};
 
 /// Bits of an address that a process can have: x86-64 and aarch64 give more only to those who
 /// ask.
@@ -34,7 +34,7 @@ const _: () = assert!(usize::BITS == 64);
 pub(super) struct Handle(NonNull<u8>);
 
 // SAFETY: the allocation is owned and has no interior mutability, like a `Box<[u8]>`; a value that
-// is held is one more `Box`, of a `Stored`, which may go and be seen anywhere.
+// is held is one more `Box`, of a `Held`, which may go and be seen anywhere.
 unsafe impl Send for Handle {}
 // SAFETY: as above.
 unsafe impl Sync for Handle {}
@@ -47,6 +47,7 @@ impl Handle {
         let meta = if let Meta::Set(bytes) = meta { bytes } else { &[] };
         assert!(meta.len() <= META_BYTES_MAX, "longer than any metadata");
         let shape = Shape::new(key.len(), value.len(), expires.is_some(), !meta.is_empty());
+        let shape = if value.is_collection() { shape.of_collection() } else { shape };
         let word = shape.pack() | (u64::from(rest) << (8 * shape.width));
         let (value, held) = if shape.is_held() {
             (Value::Copy(&[]), Some(Box::new(value.hold())))
@@ -67,17 +68,11 @@ impl Handle {
             let at = start.as_ptr();
             at.cast::<u64>().write_unaligned(word.to_le());
             at.add(shape.key_at()).copy_from_nonoverlapping(key.as_ptr(), key.len());
-            match &value {
-                Value::Copy(bytes) => {
-                    at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
-                }
-                Value::Share(bytes) => {
-                    at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
-                }
-            }
+            let bytes = value.bytes();
+            at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
             if let Some(held) = held {
                 let held = Box::into_raw(held);
-                at.add(shape.value_at()).cast::<*mut Stored>().write_unaligned(held);
+                at.add(shape.value_at()).cast::<*mut Held>().write_unaligned(held);
             }
             at.add(shape.version_at()).cast::<u64>().write_unaligned(version.packed());
             if let Some(UnixMillis(ends)) = expires {
@@ -148,10 +143,11 @@ impl Handle {
             Entry {
                 key: slice::from_raw_parts(at.add(shape.key_at()), shape.key_bytes),
                 value: if shape.is_held() {
-                    self.held_at(shape)
+                    self.held_at(shape).value()
                 } else {
                     slice::from_raw_parts(at.add(shape.value_at()), shape.value_bytes)
                 },
+                is_collection: shape.is_collection,
                 meta: self.meta(),
                 expires: self.expires_of(shape),
                 version: Version::unpacked(version),
@@ -160,7 +156,7 @@ impl Handle {
     }
 
     /// Its value, if that is held by reference.
-    pub(super) fn held(&self) -> Option<&Long> {
+    pub(super) fn held(&self) -> Option<&Held> {
         let shape = self.shape();
         // SAFETY: the shape says so.
         shape.is_held().then(|| unsafe { self.held_at(shape) })
@@ -170,17 +166,16 @@ impl Handle {
     ///
     /// `shape` is that of this entry, and says that the value is held.
     #[cold]
-    unsafe fn held_at(&self, shape: Shape) -> &Long {
+    unsafe fn held_at(&self, shape: Shape) -> &Held {
         // SAFETY: as `new` has written it there: a pointer to what this entry owns, which is read
         // only while `self` is borrowed.
-        unsafe { &*self.start().add(shape.value_at()).cast::<*mut Stored>().read_unaligned() }
-            .value()
+        unsafe { &*self.start().add(shape.value_at()).cast::<*mut Held>().read_unaligned() }
     }
 
     /// Bytes of all that it takes from the allocator.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        self.allocated() + self.held().map_or(0, |value| Stored::EXTRA_BYTES + value.len())
+        self.allocated() + self.held().map_or(0, Held::bytes)
     }
 
     /// Bytes of its own allocation.
@@ -195,6 +190,9 @@ impl Handle {
     pub(super) fn fits(&self, content: &Content<'_>) -> bool {
         let shape = self.shape();
         shape.value_bytes == content.value.len()
+            // Large collections are equal in shape, but not in size.
+            && shape.is_collection == matches!(content.value, Value::Small(_))
+            && !matches!(content.value, Value::Large(_))
             && shape.expires == content.expires.is_some()
             && match content.meta {
                 Meta::Keep => true,
@@ -228,13 +226,9 @@ impl Handle {
         if let Meta::Set(meta @ [_, ..]) = meta {
             self.meta_mut().copy_from_slice(meta);
         }
-        if self.shape().is_held() {
-            return self.hold(value.hold());
-        }
-        let to = self.value_mut();
-        match value {
-            Value::Copy(bytes) => to.copy_from_slice(bytes),
-            Value::Share(bytes) => to.copy_from_slice(&bytes),
+        match self.held_mut() {
+            Some(held) => *held = value.hold(),
+            None => self.value_mut().copy_from_slice(value.bytes()),
         }
     }
 
@@ -273,18 +267,15 @@ impl Handle {
         prefetch_line(self.start().wrapping_add(128));
     }
 
-    /// Puts another value in place of the one held.
-    #[cold]
-    fn hold(&mut self, value: Stored) {
-        let shape = self.shape();
-        assert!(
-            shape.is_held() && shape.value_bytes == value.value().len(),
-            "a value of the same length"
-        );
-        let at = self.start();
+    /// Its value, if that is held by reference. A string must keep its length.
+    #[inline]
+    pub(super) fn held_mut(&mut self) -> Option<&mut Held> {
+        let (shape, at) = (self.shape(), self.start());
         // SAFETY: the shape says that the value is held, so there is a pointer to it, which `self`
         // owns and is borrowed mutably.
-        unsafe { *at.add(shape.value_at()).cast::<*mut Stored>().read_unaligned() = value };
+        shape
+            .is_held()
+            .then(|| unsafe { &mut *at.add(shape.value_at()).cast::<*mut Held>().read_unaligned() })
     }
 
     /// Only for a value that is not held.
@@ -356,7 +347,7 @@ impl Drop for Handle {
             // SAFETY: the pointer in place of the value is from `Box::into_raw`, and owned.
             drop(unsafe {
                 Box::from_raw(
-                    self.start().add(shape.value_at()).cast::<*mut Stored>().read_unaligned(),
+                    self.start().add(shape.value_at()).cast::<*mut Held>().read_unaligned(),
                 )
             });
         }
@@ -368,7 +359,7 @@ impl Drop for Handle {
 
 fn layout_of(entry_bytes: usize) -> Layout {
     // SAFETY: 1 is a power of two, and `Shape::new` bounds the size far below `isize::MAX`: to a
-    // header, a key below 2^17, a value below 2^28 and 256 bytes.
+    // header, a key below 2^17, a value below 2^27 and 256 bytes.
     unsafe { Layout::from_size_align_unchecked(entry_bytes, 1) }
 }
 
@@ -403,7 +394,14 @@ mod tests {
                     let meta = vec![b'm'; meta_bytes];
                     let made = content(&value, &meta, expires);
                     let handle = Handle::new(0xfedc, 0xba98, &key, made);
-                    let entry = Entry { key: &key, value: &value, meta: &meta, expires, version };
+                    let entry = Entry {
+                        key: &key,
+                        value: &value,
+                        is_collection: false,
+                        meta: &meta,
+                        expires,
+                        version,
+                    };
                     assert_eq!(handle.entry(), entry);
                     assert_eq!((handle.tag(), handle.rest()), (0xfedc, 0xba98));
                 }
@@ -445,7 +443,14 @@ mod tests {
         handle.set_tag(0xffff);
         assert_eq!((handle.start(), handle.tag(), handle.rest()), (place, 0xffff, 2));
         let version = Version::ZERO.next();
-        let entry = Entry { key: b"key", value: b"new", meta: b"html", expires: None, version };
+        let entry = Entry {
+            key: b"key",
+            value: b"new",
+            is_collection: false,
+            meta: b"html",
+            expires: None,
+            version,
+        };
         assert_eq!(handle.entry(), entry);
         handle.rewrite(Meta::Keep, Value::Copy(b"one"));
         assert_eq!(handle.entry(), Entry { value: b"one", ..entry });

@@ -4,8 +4,10 @@
 //! bytes LE, only if flagged), key length and value length (4 bytes LE each), length of the
 //! metadata (1 byte, only if flagged), key, value, metadata; for one changed in part: flags,
 //! version, expiry, key length, offset (4 bytes LE), length of the new bytes, key, new bytes; for
-//! one deleted: key length, key; for a table emptied: nothing. A record of another database than
-//! the first has a tag and the database's number (1 byte) in front of it.
+//! a collection altered: flags, version, expiry, kind (1 byte), key length, length of the
+//! operations, key, operations; for an entry deleted: key length, key; for a table emptied:
+//! nothing. A record of another database than the first has a tag and the database's number
+//! (1 byte) in front of it.
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
@@ -13,22 +15,26 @@ use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
+use super::collection::Kind;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const CLEAR: u8 = 3;
 const PATCH: u8 = 4;
 const IN: u8 = 5;
+const ALTER: u8 = 6;
 const EXPIRES: u8 = 1;
 const META: u8 = 2;
 
 /// What one record says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Record<'a> {
-    /// The key holds this.
+    /// The key holds this string.
     Put(Entry<'a>),
     /// The key, which holds something, holds the same but for this.
     Patch(Patch<'a>),
+    /// The key holds the collection that it held, or an empty one, after these operations.
+    Alter(Alter<'a>),
     /// The key holds nothing.
     Delete(&'a [u8]),
     /// No key of the database holds anything in this slot.
@@ -50,14 +56,30 @@ pub struct Patch<'a> {
     pub version: Version,
 }
 
+/// What was done to the elements of a collection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Alter<'a> {
+    /// Of the entry.
+    pub key: &'a [u8],
+    /// Of the collection.
+    pub kind: Kind,
+    /// As an [`Editor`](super::collection::Editor) writes them down.
+    pub operations: &'a [u8],
+    /// When it ends now.
+    pub expires: Option<UnixMillis>,
+    /// Its version now.
+    pub version: Version,
+}
+
 impl<'a> Record<'a> {
     /// The key that it is about, unless it is about all.
     #[inline]
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
-            Self::Put(Entry { key, .. }) | Self::Patch(Patch { key, .. }) | Self::Delete(key) => {
-                Some(key)
-            }
+            Self::Put(Entry { key, .. })
+            | Self::Patch(Patch { key, .. })
+            | Self::Alter(Alter { key, .. })
+            | Self::Delete(key) => Some(key),
             Self::Clear => None,
         }
     }
@@ -76,6 +98,7 @@ impl<'a> Record<'a> {
         match self {
             Self::Put(entry) => write_put(entry, to),
             Self::Patch(patch) => write_patch(patch, to),
+            Self::Alter(alter) => write_alter(alter, to),
             Self::Delete(key) => {
                 to.push(DELETE);
                 to.extend((key.len() as u32).to_le_bytes());
@@ -88,13 +111,9 @@ impl<'a> Record<'a> {
 
 fn write_put(entry: &Entry<'_>, to: &mut Vec<u8>) {
     debug_assert!(entry.meta.len() <= META_BYTES_MAX, "longer than any metadata");
-    let expires = if entry.expires.is_some() { EXPIRES } else { 0 };
+    debug_assert!(!entry.is_collection, "its value is not its elements");
     let meta = if entry.meta.is_empty() { 0 } else { META };
-    to.extend([PUT, expires | meta]);
-    to.extend(entry.version.packed().to_le_bytes());
-    if let Some(UnixMillis(at)) = entry.expires {
-        to.extend(at.to_le_bytes());
-    }
+    write_stamp([PUT, meta], entry.version, entry.expires, to);
     to.extend((entry.key.len() as u32).to_le_bytes());
     to.extend((entry.value.len() as u32).to_le_bytes());
     if meta != 0 {
@@ -106,16 +125,36 @@ fn write_put(entry: &Entry<'_>, to: &mut Vec<u8>) {
 }
 
 fn write_patch(patch: &Patch<'_>, to: &mut Vec<u8>) {
-    to.extend([PATCH, if patch.expires.is_some() { EXPIRES } else { 0 }]);
-    to.extend(patch.version.packed().to_le_bytes());
-    if let Some(UnixMillis(at)) = patch.expires {
-        to.extend(at.to_le_bytes());
-    }
+    write_stamp([PATCH, 0], patch.version, patch.expires, to);
     for number in [patch.key.len(), patch.offset, patch.bytes.len()] {
         to.extend((number as u32).to_le_bytes());
     }
     to.extend_from_slice(patch.key);
     to.extend_from_slice(patch.bytes);
+}
+
+#[inline(never)]
+fn write_alter(alter: &Alter<'_>, to: &mut Vec<u8>) {
+    write_stamp([ALTER, 0], alter.version, alter.expires, to);
+    to.push(alter.kind as u8);
+    to.extend((alter.key.len() as u32).to_le_bytes());
+    to.extend((alter.operations.len() as u32).to_le_bytes());
+    to.extend_from_slice(alter.key);
+    to.extend_from_slice(alter.operations);
+}
+
+#[inline]
+fn write_stamp(
+    [tag, flags]: [u8; 2],
+    version: Version,
+    expires: Option<UnixMillis>,
+    to: &mut Vec<u8>,
+) {
+    to.extend([tag, flags | if expires.is_some() { EXPIRES } else { 0 }]);
+    to.extend(version.packed().to_le_bytes());
+    if let Some(UnixMillis(at)) = expires {
+        to.extend(at.to_le_bytes());
+    }
 }
 
 /// The bytes do not continue with a whole record.
@@ -163,6 +202,7 @@ pub fn read(bytes: &[u8]) -> Result<Option<(Record<'_>, &[u8])>, NotARecord> {
         }
         CLEAR => (Record::Clear, rest),
         PATCH => read_patch(rest)?,
+        ALTER => read_alter(rest)?,
         _ => return Err(NotARecord),
     };
     Ok(Some((record, rest)))
@@ -197,6 +237,20 @@ fn read_patch(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     Ok((Record::Patch(Patch { key, offset, bytes, expires, version }), rest))
 }
 
+fn read_alter(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
+    let (flags, version, expires, rest) = read_stamp(bytes)?;
+    let (kind, rest) = rest.split_first().ok_or(NotARecord)?;
+    let kind = Kind::of_number(*kind).ok_or(NotARecord)?;
+    let (key_length, rest) = take_u32(rest)?;
+    let (length, rest) = take_u32(rest)?;
+    if flags & !EXPIRES != 0 || key_length as usize > KEY_BYTES_MAX {
+        return Err(NotARecord);
+    }
+    let (key, rest) = take(rest, key_length)?;
+    let (operations, rest) = take(rest, length)?;
+    Ok((Record::Alter(Alter { key, kind, operations, expires, version }), rest))
+}
+
 fn read_put(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (flags, version, expires, rest) = read_stamp(bytes)?;
     let (key_length, rest) = take_u32(rest)?;
@@ -212,7 +266,7 @@ fn read_put(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (key, rest) = take(rest, key_length)?;
     let (value, rest) = take(rest, value_length)?;
     let (meta, rest) = take(rest, u32::from(meta_length))?;
-    Ok((Record::Put(Entry { key, value, meta, expires, version }), rest))
+    Ok((Record::Put(Entry { key, value, is_collection: false, meta, expires, version }), rest))
 }
 
 fn take(bytes: &[u8], length: u32) -> Result<(&[u8], &[u8]), NotARecord> {
@@ -242,7 +296,7 @@ mod tests {
         ) {
             let version = Version::unpacked(77 << 40 | 5);
             let expires = expires.map(UnixMillis);
-            let entry = Entry { key: &key, value: &value, meta: &meta, expires, version };
+            let entry = Entry { key: &key, value: &value, is_collection: false, meta: &meta, expires, version };
             let patch = Patch { key: &key, offset: 70_000, bytes: &value, expires, version };
             let records =
                 [Record::Put(entry), Record::Patch(patch), Record::Delete(&key), Record::Clear];
@@ -260,7 +314,7 @@ mod tests {
         fn a_key_that_no_table_holds_is_no_record(more in 1_usize..100) {
             let key = vec![b'k'; KEY_BYTES_MAX + more];
             let version = Version::ZERO;
-            let entry = Entry { key: &key, value: b"", meta: b"", expires: None, version };
+            let entry = Entry::new(&key, b"", version);
             let mut bytes = Vec::new();
             Record::Put(entry).write(&mut bytes);
             prop_assert_eq!(read(&bytes), Err(NotARecord));
@@ -271,7 +325,7 @@ mod tests {
         fn metadata_costs_only_those_that_have_it(key: Vec<u8>, value: Vec<u8>, meta: [u8; 9]) {
             let version = Version::ZERO;
             let bytes = |meta| {
-                let entry = Entry { key: &key, value: &value, meta, expires: None, version };
+                let entry = Entry { key: &key, value: &value, is_collection: false, meta, expires: None, version };
                 let mut bytes = Vec::new();
                 Record::Put(entry).write(&mut bytes);
                 bytes.len()

@@ -14,13 +14,15 @@
 //! |---|---|---|
 //! | 2 bytes | 64 bytes | 128 bytes |
 //! | 4 bytes | 2 KiB | 256 KiB |
-//! | 6 bytes | 128 KiB | 256 MiB |
+//! | 6 bytes | 128 KiB | 128 MiB |
 //!
 //! The fourth code of the width says 6 bytes, too, and that there is metadata: one byte of its
 //! length, then its bytes. They lie at the end, so that nothing else has its place behind them,
 //! and whoever reads key and value does not read their length.
 //!
 //! A value of [`HELD_BYTES_MIN`] or more lies elsewhere: in its place is a pointer to who holds it.
+//!
+//! The last bit of the widest lengths says that the value is a collection. A large one is held.
 
 use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -32,11 +34,14 @@ const HASH_BYTES: usize = 2;
 /// nor who reads it has to copy it. Copying this much takes some 25 us.
 pub const HELD_BYTES_MIN: usize = 256 << 10;
 
-const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX < 1 << 28);
+const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX < 1 << 27);
 const _: () = assert!(META_BYTES_MAX == u8::MAX as usize);
 
 /// What the width says if there is metadata.
 const META_CODE: u64 = 3;
+
+/// The bits that are set in the lengths of a collection, and not all in any others.
+const COLLECTION_BITS: u64 = 1 << 47 | 2;
 
 /// Lengths of an entry without metadata: all that decides where its fields are.
 #[derive(Clone, Copy)]
@@ -48,6 +53,7 @@ pub(super) struct Shape {
     pub(super) width: usize,
     /// Whether metadata lies behind the value: its length stands there.
     pub(super) meta: bool,
+    pub(super) is_collection: bool,
 }
 
 impl Shape {
@@ -55,13 +61,18 @@ impl Shape {
     ///
     /// If key or value are longer than the limits of the wire, which is checked where they come in.
     pub(super) fn new(key_bytes: usize, value_bytes: usize, expires: bool, meta: bool) -> Self {
-        assert!(key_bytes < 1 << 17 && value_bytes < 1 << 28, "longer than any key or value");
+        assert!(key_bytes < 1 << 17 && value_bytes < 1 << 27, "longer than any key or value");
         let width = match (key_bytes, value_bytes) {
             (..0x40, ..0x80) if !meta => 2,
             (..0x800, ..0x4_0000) if !meta => 4,
             _ => 6,
         };
-        Self { key_bytes, value_bytes, expires, width, meta }
+        Self { key_bytes, value_bytes, expires, width, meta, is_collection: false }
+    }
+
+    /// The same lengths for a collection.
+    pub(super) fn of_collection(self) -> Self {
+        Self { width: 6, is_collection: true, ..self }
     }
 
     #[inline]
@@ -72,6 +83,7 @@ impl Shape {
             _ => 17,
         };
         let code = if self.meta { META_CODE } else { (self.width as u64) / 2 - 1 };
+        let code = if self.is_collection { code | COLLECTION_BITS } else { code };
         code | (u64::from(self.expires) << 2)
             | ((self.key_bytes as u64) << 3)
             | ((self.value_bytes as u64) << (3 + key_bits))
@@ -82,7 +94,7 @@ impl Shape {
         let (width, key_bits, value_bits) = match word & 3 {
             0 => (2, 6, 7),
             1 => (4, 11, 18),
-            _ => (6, 17, 28),
+            _ => (6, 17, 27),
         };
         let field = |at: u32, bits: u32| ((word >> at) & ((1 << bits) - 1)) as usize;
         Self {
@@ -91,6 +103,7 @@ impl Shape {
             expires: word & 4 != 0,
             width,
             meta: word & 3 == META_CODE,
+            is_collection: word & COLLECTION_BITS == COLLECTION_BITS,
         }
     }
 

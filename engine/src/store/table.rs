@@ -1,5 +1,6 @@
 //! The entries of one slot.
 
+mod collections;
 mod expiry;
 mod uses;
 mod walk;
@@ -13,6 +14,7 @@ use piccolo_schema::time::UnixMillis;
 use super::Entry;
 use super::content::{Content, Meta, Value};
 use super::directory::Directory;
+use super::held::Held;
 use super::part::{ENTRIES_MAX, Part};
 use crate::long::Long;
 use expiry::Round;
@@ -97,11 +99,11 @@ impl SlotTable {
         self.parts.part(hash).get(hash, key)
     }
 
-    /// Writes an entry, in place of the one under the same key if there is one. Returns whether
+    /// Writes a string, in place of the one under the same key if there is one. Returns whether
     /// there was.
     #[inline]
     pub fn put(&mut self, hash: u64, entry: &Entry<'_>) -> bool {
-        let Entry { key, value, meta, expires, version } = *entry;
+        let Entry { key, value, meta, expires, version, .. } = *entry;
         let value = Value::Copy(value);
         self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
     }
@@ -111,12 +113,12 @@ impl SlotTable {
     ///
     /// [`HELD_BYTES_MIN`]: super::HELD_BYTES_MIN
     pub fn held(&self, hash: u64, key: &[u8]) -> Option<&Long> {
-        self.parts.part(hash).held(hash, key)
+        self.parts.part(hash).handle(hash, key)?.held()?.string()
     }
 
     /// Writes an entry as [`Self::put`] does, whose value is `value`: not copied if it is long.
     pub fn put_shared(&mut self, hash: u64, entry: &Entry<'_>, value: Bytes) -> bool {
-        let Entry { key, meta, expires, version, value: _ } = *entry;
+        let Entry { key, meta, expires, version, .. } = *entry;
         let value = Value::Share(value.into());
         self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
     }
@@ -143,10 +145,14 @@ impl SlotTable {
         expires: Option<UnixMillis>,
         version: Version,
     ) -> bool {
+        if let Some(collection) = self.take_collection(hash, key) {
+            self.put_collection(hash, key, collection, expires, version);
+            return true;
+        }
         let entry_bytes = &mut self.entry_bytes;
         let there = self.parts.change(hash, |part| {
             let Ok(handle) = part.find(hash, key) else { return false };
-            let value = match handle.held() {
+            let value = match handle.held().and_then(Held::string) {
                 Some(held) => Value::Share(held.clone()),
                 None => Value::Copy(handle.entry().value),
             };

@@ -1,10 +1,13 @@
 //! The entries of one slot: a table for each database that has any there.
 
+mod pieces;
+
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::record::Record;
-use super::{Entry, KeyHasher, SlotTable};
+use super::collection::OwnedCollection;
+use super::{KeyHasher, SlotTable};
 
 /// The tables of one slot. That of the database used last is *open*: it lies here and not behind a
 /// pointer, so that whoever stays with one database pays nothing for there being others.
@@ -15,6 +18,7 @@ pub struct Tables {
     #[expect(clippy::box_collection, reason = "one word in each of thousands of slots, not three")]
     closed: Option<Box<Vec<(Database, SlotTable)>>>,
     database: Database,
+    had_collections: bool,
     pub(crate) open: SlotTable,
 }
 
@@ -116,62 +120,29 @@ impl Tables {
         self.is_empty()
     }
 
-    /// Appends about so many bytes of records: the entries of all databases whose hash is at least
-    /// `from`, and below the one returned. So one hash says how far a snapshot or an image is.
-    pub(crate) fn write_piece(
-        &self,
-        hasher: &KeyHasher,
-        from: u64,
-        bytes_aim: usize,
-        to: &mut Vec<u8>,
-    ) -> Option<u64> {
-        let mut write = |database, entry: Entry<'_>| {
-            Record::Put(entry).write_in(database, to);
-            to.len() < bytes_aim
-        };
-        if from == 0 && self.bytes() <= bytes_aim {
-            for (database, table) in self.iter() {
-                table.visit_all(|entry| _ = write(database, entry));
-            }
-            return None;
-        }
-        if self.closed.is_none() {
-            return self.open.walk(hasher, from, |_, entry| write(self.database, entry));
-        }
-        let share = bytes_aim / self.iter().count();
-        let end =
-            self.iter().filter_map(|(_, table)| hash_behind(table, hasher, from, share)).min();
-        for (database, table) in self.iter() {
-            table.walk(hasher, from, |hash, entry| {
-                let is_inside = end.is_none_or(|end| hash < end);
-                if is_inside {
-                    write(database, entry);
-                }
-                is_inside
-            });
-        }
-        end
+    /// Has `key` hold a collection in the open table, or nothing if that is empty.
+    pub(crate) fn put_collection(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        collection: OwnedCollection,
+        expires: Option<UnixMillis>,
+        version: Version,
+    ) {
+        self.had_collections = true;
+        self.open.put_collection(hash, key, collection, expires, version);
     }
 
-    /// Equal for equal entries, however they came about.
-    pub fn digest(&self, hasher: &KeyHasher) -> u64 {
-        let (mut sum, mut bytes) = (0_u64, Vec::new());
-        for (database, table) in self.iter() {
-            table.walk(hasher, 0, |_, entry| {
-                bytes.clear();
-                Record::Put(entry).write_in(database, &mut bytes);
-                sum = sum.wrapping_add(hasher.hash(&bytes));
-                true
-            });
-        }
-        sum
+    /// Whether any key holds a collection. It may look at all entries, if one ever has.
+    pub(crate) fn has_collections(&self, hasher: &KeyHasher) -> bool {
+        self.had_collections
+            && self.iter().any(|(_, table)| {
+                let mut is_found = false;
+                table.walk(hasher, 0, |_, entry| {
+                    is_found |= entry.is_collection;
+                    !is_found
+                });
+                is_found
+            })
     }
-}
-
-/// Where a walk goes on behind entries of so many bytes.
-fn hash_behind(table: &SlotTable, hasher: &KeyHasher, from: u64, mut bytes: usize) -> Option<u64> {
-    table.walk(hasher, from, |_, entry| {
-        bytes = bytes.saturating_sub(entry.key.len() + entry.value.len());
-        bytes > 0
-    })
 }

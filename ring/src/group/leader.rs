@@ -111,7 +111,7 @@ impl Group {
                     progress.sent = change.version;
                 }
                 Stage::Snapshot { snapshot, cursor } => {
-                    if let Some(records) = behind.as_mut().and_then(|behind| behind(cursor)) {
+                    if let Some(records) = behind.as_mut().and_then(|behind| behind(cursor.below)) {
                         send(progress.node, Lane::Bulk, Body::Piece { snapshot, records });
                     }
                 }

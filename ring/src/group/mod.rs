@@ -15,6 +15,7 @@
 
 mod backlog;
 mod config;
+mod cursor;
 mod effect;
 mod election;
 mod follower;
@@ -31,6 +32,7 @@ mod transfer;
 #[cfg(test)]
 mod tests;
 
+pub use cursor::Cursor;
 pub use effect::{Effect, Lane};
 pub use progress::Stage;
 pub use step::{Presence, Step};

@@ -2,7 +2,7 @@
 
 use piccolo_schema::ids::{NodeId, Version};
 
-use super::Lane;
+use super::{Cursor, Lane};
 
 /// How a follower is being brought up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -11,12 +11,12 @@ pub enum Stage {
     Asked,
     /// It needs the slot again; the caller opens a snapshot when it has room.
     Lacks,
-    /// A snapshot is under way: entries whose hash is below `cursor` have been sent.
+    /// A snapshot is under way.
     Snapshot {
         /// Number of the attempt.
         snapshot: u64,
-        /// Everything below has been sent.
-        cursor: u64,
+        /// What has been sent.
+        cursor: Cursor,
     },
     /// It gets every change as it is made.
     Follows,

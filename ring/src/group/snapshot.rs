@@ -4,7 +4,7 @@ use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::slot_message::{Body, Records};
 
 use super::progress::Stage;
-use super::{Effect, Group, Lane, Role};
+use super::{Cursor, Effect, Group, Lane, Role};
 
 impl Group {
     /// Followers that need the slot again.
@@ -17,7 +17,7 @@ impl Group {
     }
 
     /// Snapshots under way: (node, attempt, cursor).
-    pub fn snapshots(&self) -> impl Iterator<Item = (NodeId, u64, u64)> + '_ {
+    pub fn snapshots(&self) -> impl Iterator<Item = (NodeId, u64, Cursor)> + '_ {
         let followers = match &self.role {
             Role::Leader(reign) => &reign.followers[..],
             Role::Follower { .. } | Role::Candidate(_) => &[],
@@ -43,7 +43,7 @@ impl Group {
     pub fn open_snapshot(&mut self, node: NodeId, snapshot: u64, ring: u64, out: &mut Vec<Effect>) {
         let Role::Leader(reign) = &mut self.role else { return };
         let Some(progress) = reign.find(node) else { return };
-        progress.stage = Stage::Snapshot { snapshot, cursor: 0 };
+        progress.stage = Stage::Snapshot { snapshot, cursor: Cursor::START };
         progress.lane = Lane::Bulk;
         self.send(node, Lane::Bulk, Body::Open { snapshot, ring }, out);
     }
@@ -54,7 +54,7 @@ impl Group {
         &mut self,
         node: NodeId,
         records: Records,
-        next: Option<u64>,
+        next: Option<Cursor>,
         out: &mut Vec<Effect>,
     ) {
         let (last, committed) = (self.last, self.committed);

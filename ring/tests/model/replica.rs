@@ -234,7 +234,8 @@ fn write(group: &mut Group, key: u8, out: &mut Vec<Effect>) {
 /// A snapshot goes in two steps, the first of which takes the key of the first write.
 fn walk(group: &mut Group, entries: Writes, out: &mut Vec<Effect>) {
     let Some((to, _, cursor)) = group.snapshots().next() else { return };
-    let (part, next) = if cursor == 0 { (entries & 1, Some(1)) } else { (entries & !1, None) };
+    let (part, next) =
+        if cursor.below == 0 { (entries & 1, Some(1.into())) } else { (entries & !1, None) };
     group.send_piece(to, records(part), next, out);
 }
 

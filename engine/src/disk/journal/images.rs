@@ -1,6 +1,7 @@
 //! Slots as a whole on their way into the log: one that is replaced, those that the log has fallen
 //! behind in, and all of them for a rewrite.
 
+use piccolo_ring::group::Cursor;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
@@ -21,7 +22,7 @@ pub(super) struct Rewrite {
     /// Among the slots of the shard.
     place: usize,
     /// The slot there, if its image has begun, and where that goes on.
-    begun: Option<(Slot, u64)>,
+    begun: Option<(Slot, Cursor)>,
     owed_bytes: usize,
     /// When more is owed though nothing changes.
     due: Moment,
@@ -45,7 +46,7 @@ impl Journal {
     pub(crate) fn replace(&mut self, state: &SlotState<'_>) -> usize {
         self.start_over(state.slot);
         LogItem::ImageBegins { replaces: true }.write(state.slot, &mut self.open.bytes);
-        let (mut cursor, mut written) = (Some(0), 0);
+        let (mut cursor, mut written) = (Some(Cursor::START), 0);
         while let Some(from) = cursor {
             let (next, bytes) = self.write_piece(state, from);
             (cursor, written) = (next, written + bytes);
@@ -73,13 +74,13 @@ impl Journal {
 
     /// Writes the next piece of an image, and behind the last one its end. Returns where it goes
     /// on, and the bytes written.
-    fn write_piece(&mut self, state: &SlotState<'_>, from: u64) -> (Option<u64>, usize) {
+    fn write_piece(&mut self, state: &SlotState<'_>, from: Cursor) -> (Option<Cursor>, usize) {
         self.make_room();
         let SlotState { slot, stand, table } = *state;
         let (before, records) = (self.open.bytes.len(), &mut self.piece);
         let next = table.write_piece(&self.hasher, from, PIECE_BYTES_AIM, records);
         if !records.is_empty() {
-            LogItem::Piece { cursor: next.unwrap_or(u64::MAX), records }
+            LogItem::Piece { cursor: next.map_or(u64::MAX, |next| next.below), records }
                 .write(slot, &mut self.open.bytes);
         }
         if next.is_none() {
@@ -140,13 +141,13 @@ impl Journal {
     }
 
     /// As [`Self::write_piece`], for an image that repeats what the log has, if it has all.
-    fn repeat(&mut self, state: &SlotState<'_>, from: Option<u64>) -> (Option<u64>, usize) {
+    fn repeat(&mut self, state: &SlotState<'_>, from: Option<Cursor>) -> (Option<Cursor>, usize) {
         if self.lapsed.contains(state.slot) {
             return (None, self.replace(state));
         }
         if from.is_none() {
             LogItem::ImageBegins { replaces: false }.write(state.slot, &mut self.open.bytes);
         }
-        self.write_piece(state, from.unwrap_or(0))
+        self.write_piece(state, from.unwrap_or(Cursor::START))
     }
 }

@@ -134,7 +134,7 @@ impl Life {
                 expires: None,
                 version,
             }),
-            _ => Record::Put(Entry { key, value, meta: b"", expires: None, version }),
+            _ => Record::Put(Entry::new(key, value, version)),
         };
         apply_record(&mut past.table, HASHER, database, &record, &Lender::default()).unwrap();
         let mut records = Vec::new();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use piccolo_gossip::State;
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
+use piccolo_schema::features::{COLLECTIONS, DATABASES, SCRIPT_TEXTS};
 use piccolo_schema::ids::NodeId;
 
 use crate::support::Bonds;
@@ -100,6 +100,12 @@ impl Members {
     /// Whether all know databases and scripts. One that does not would take any for the first.
     pub(crate) fn have_databases(&self) -> bool {
         self.peers.is_empty() || !self.features & (DATABASES | SCRIPT_TEXTS) == 0
+    }
+
+    /// Whether all know collections. One that does not would lose them.
+    #[inline]
+    pub(crate) fn have_collections(&self) -> bool {
+        self.features & COLLECTIONS != 0 || self.peers.is_empty()
     }
 
     /// Whether the entries of another node take more memory than they may.

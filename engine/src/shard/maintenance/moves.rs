@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use piccolo_ring::group::{ANY_RING, Presence, Step};
+use piccolo_ring::group::{ANY_RING, Cursor, Presence, Step};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Moment;
@@ -16,6 +16,7 @@ use super::repeats::REPEAT;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
+use crate::store::Tables;
 
 /// Slots that a turn looks at, whether they should move, at most: some tenths of a millisecond.
 const LOOKS_MAX: usize = 256;
@@ -164,11 +165,9 @@ impl Moves {
 
     /// Whether a step needs a node that cannot be reached now, or comes too early.
     fn is_blocked(&self, slots: &Slots, around: &Around, slot: Slot, step: Step) -> bool {
-        let has_others = || slots.seats[slots.place(slot)].table.next_from(1).is_some();
         match step {
-            // A member that knows only the first database would lose the others.
             Step::Learn(_) | Step::Resync(_) | Step::Promote(_) | Step::Transfer(_)
-                if !around.context.members.have_databases() && has_others() =>
+                if is_too_new(&slots.seats[slots.place(slot)].table, &around.context) =>
             {
                 true
             }
@@ -222,7 +221,7 @@ impl Moves {
         around: &mut Around,
         place: usize,
         node: NodeId,
-        cursor: u64,
+        cursor: Cursor,
         urgent: bool,
     ) {
         if self.waits_for_room(&around.context, node) {
@@ -274,8 +273,8 @@ impl Moves {
         around: &mut Around,
         place: usize,
         node: NodeId,
-        cursor: u64,
-    ) -> Option<u64> {
+        cursor: Cursor,
+    ) -> Option<Cursor> {
         let mut records = Vec::new();
         let next = slots.seats[place].table.write_piece(
             &around.context.hasher,
@@ -309,6 +308,12 @@ impl Moves {
             resume
         }
     }
+}
+
+/// Whether a slot holds what some member does not know, and would lose.
+fn is_too_new(tables: &Tables, Context { members, hasher, .. }: &Context) -> bool {
+    !members.have_databases() && tables.next_from(1).is_some()
+        || !members.have_collections() && tables.has_collections(hasher)
 }
 
 /// Whether keys could be lost while a slot led here waits to move: it has fewer copies than

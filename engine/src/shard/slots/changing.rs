@@ -31,13 +31,14 @@ impl Slots {
     ) -> Option<Version> {
         let slot = self.slot_at(place);
         let Seat { table, group: Some(group), .. } = &mut self.seats[place] else { return None };
-        let Context { hasher, now, memory, counters, .. } = &mut around.context;
+        let Context { hasher, now, memory, counters, members, .. } = &mut around.context;
         let (version, alone) = (group.next_version(), group.is_alone());
         let changes = (!alone || self.feed.is_heard()).then_some(&mut self.scratch.changes);
         let dirty = table.change(&mut counters.tally, slot, |table| {
             let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
                 .with_value_bytes_max(memory.value_bytes_max)
                 .with_policy(memory.policy)
+                .with_collections(members.have_collections())
                 .with_lender(&around.lender)
                 .with_lookups(Some(&mut counters.lookups));
             run(&mut keyspace, &mut self.scripts);

@@ -244,7 +244,7 @@ mod tests {
         let mut now = Now::default();
         let mut shard = alone(NodeId(1), now);
         let mut whole = Vec::new();
-        let entry = Entry { key: b"k", value: b"v", meta: b"", expires: None, version: HELD };
+        let entry = Entry::new(b"k", b"v", HELD);
         Record::Put(entry).write(&mut whole);
         let nothing = (Version::ZERO, 0);
         assert_eq!(send(&mut shard, 1, [&whole[..], b"?"].concat()), nothing);

@@ -79,7 +79,7 @@ impl Slots {
         }
         let Seat { table, group: Some(group), .. } = seat else { return false };
         let (version, full) = (group.next_version(), context.is_full());
-        let Context { hasher, memory, counters, .. } = context;
+        let Context { hasher, memory, counters, members, .. } = context;
         if full && call.command.needs_memory() {
             // Room is made, or refused, by who has the whole shard.
             return false;
@@ -93,6 +93,7 @@ impl Slots {
             let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
                 .with_value_bytes_max(memory.value_bytes_max)
                 .with_policy(memory.policy)
+                .with_collections(members.have_collections())
                 .with_lender(call.lender)
                 .with_lookups((!writes).then_some(&mut counters.lookups));
             run_command(call.command, &call.args, &mut keyspace, reply);

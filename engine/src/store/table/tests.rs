@@ -111,11 +111,15 @@ impl Pair {
         self.version = self.version.next();
         let (hash, version) = (self.hasher.hash(key), self.version);
         let there = match said {
-            Said::Set(meta) => {
-                self.table.put(hash, &Entry { key, value: &value, meta, expires, version })
-            }
+            Said::Set(meta) => self.table.put(
+                hash,
+                &Entry { key, value: &value, is_collection: false, meta, expires, version },
+            ),
             Said::Share(meta) => {
-                let (entry, value) = (Entry { key, value: b"", meta, expires, version }, &value);
+                let (entry, value) = (
+                    Entry { key, value: b"", is_collection: false, meta, expires, version },
+                    &value,
+                );
                 self.table.put_shared(hash, &entry, Bytes::copy_from_slice(value))
             }
             Said::Keep => self.table.put_value(hash, key, &value, expires, version),
@@ -239,7 +243,7 @@ impl Pair {
             self.table.prefetch_entry(hash);
             let Held { value, meta, expires, version } = held;
             let (expires, version) = (*expires, *version);
-            let entry = Entry { key, value, meta, expires, version };
+            let entry = Entry { key, value, is_collection: false, meta, expires, version };
             assert_eq!(self.table.get(hash, key), Some(entry));
         }
         assert_eq!(self.table.bytes(), self.bytes_counted());
@@ -354,7 +358,7 @@ fn more_equal_hashes_than_a_part_holds_are_still_found() {
     let key_of = |n: u16| n.to_le_bytes();
     for n in 0..=2 * ENTRIES_MAX {
         let (key, version) = (&key_of(n), Version::ZERO.next());
-        let entry = Entry { key, value: &[3], meta: b"", expires: None, version };
+        let entry = Entry::new(key, &[3], version);
         assert!(!table.put(hash, &entry));
     }
     for n in 0..=2 * ENTRIES_MAX {
@@ -385,7 +389,7 @@ fn a_value_of_the_same_size_is_written_in_place() {
     let mut places = BTreeSet::new();
     for value in [b"one", b"two"] {
         let version = Version::ZERO;
-        table.put(hash, &Entry { key, value, meta: b"", expires: None, version });
+        table.put(hash, &Entry::new(key, value, version));
         places.extend(table.get(hash, key).map(|entry| entry.value.as_ptr()));
     }
     assert_eq!(places.len(), 1);

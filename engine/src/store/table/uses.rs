@@ -64,7 +64,7 @@ impl SlotTable {
 impl Parts {
     /// For changes that leave buckets and number of entries as they are.
     #[inline]
-    fn part_mut(&mut self, hash: u64) -> &mut Part {
+    pub(super) fn part_mut(&mut self, hash: u64) -> &mut Part {
         match self {
             Self::One(part) => part,
             Self::Many(directory) => directory.part_mut(hash),

@@ -204,11 +204,12 @@ impl World {
                 group.open_snapshot(lacking, self.snapshot, ring, &mut out);
             }
             for (to, _, cursor) in group.snapshots().collect::<Vec<_>>() {
+                let cursor = cursor.below;
                 let next = (cursor < 12).then_some(cursor + 4);
                 let upto = next.map_or(u8::MAX, |next| next as u8 - 1);
                 let records: Records =
                     entries.range(cursor as u8..=upto).flat_map(|(k, v)| [*k, *v]).collect();
-                group.send_piece(to, records, next, &mut out);
+                group.send_piece(to, records, next.map(Into::into), &mut out);
             }
             self.run(node, out);
         }

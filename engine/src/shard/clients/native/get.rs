@@ -50,6 +50,7 @@ impl Clients {
         let entry = seat.table.open.get(hash, request.key);
         let answer = match entry {
             None => Answer::Absent,
+            Some(entry) if entry.is_collection => return false,
             Some(entry) if entry.expires.is_some_and(|at| at <= context.now.wall) => return false,
             Some(entry) => Answer::Entry(told(&entry, kind)),
         };

@@ -125,8 +125,7 @@ fn at_a_follower_it_hears_the_snapshot_each_change_and_that_the_copy_is_given_up
         mirror.assert_shows(&shard);
     };
     let at = |seq| Version { term, seq };
-    let set =
-        |key, seq| put(Entry { key, value: b"v", meta: b"", expires: None, version: at(seq) });
+    let set = |key, seq| put(Entry::new(key, b"v", at(seq)));
     let change =
         |seq, records: Vec<u8>| Change { version: at(seq), kind: ChangeKind::Data(records.into()) };
     let config = Config { version: 1, voters: vec![NodeId(2), NodeId(1)], learners: Vec::new() };

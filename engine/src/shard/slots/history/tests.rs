@@ -100,7 +100,7 @@ fn a_follower_keeps_no_value_twice_while_its_slot_rests_and_tells_each_as_it_was
     let (mut follower, values) = (Watched::follower(), [[6; 3000], [7; 3000]]);
     for (seq, value) in (6..).zip(&values) {
         let (prev, version) = (at(1, seq - 1), at(1, seq));
-        let entry = Entry { key: b"k", value, meta: b"", expires: None, version };
+        let entry = Entry::new(b"k", value, version);
         follower.append(prev, version, prev, data(&Record::Put(entry)));
         let history = follower.shard.slots.feed.history.as_ref().unwrap();
         assert!(history.waiting_bytes < 256, "{}", history.waiting_bytes);

@@ -350,11 +350,14 @@ impl World {
             }
             let Some(group) = &self.nodes[at].group else { continue };
             for (to, _, cursor) in group.snapshots().collect::<Vec<_>>() {
+                let cursor = cursor.below;
                 let next = (cursor + 4 < u64::from(KEYS)).then_some(cursor + 4);
                 let part = self.nodes[at].entries.range(cursor as u8..cursor as u8 + 4);
                 let records: Vec<u8> = part.flat_map(|(key, at)| record(*key, *at)).collect();
                 let records = Records::from(records);
-                self.with(at, |group, _, out| group.send_piece(to, records, next, out));
+                self.with(at, |group, _, out| {
+                    group.send_piece(to, records, next.map(Into::into), out)
+                });
             }
         }
     }

@@ -1,0 +1,137 @@
+//! The one way in which collections change, at a leader and at its copies.
+
+use std::ops::Range;
+
+use piccolo_schema::limits::CHANGE_BYTES_MAX;
+
+use super::element::{Element, PackedScore, Run};
+use super::kind::Kind;
+use super::operation::Operation;
+use super::owned::OwnedCollection;
+use super::view::Collection;
+use crate::store::hash::KeyHasher;
+
+/// Changes a collection, and writes down what it has done.
+#[derive(Debug)]
+pub struct Editor<'a> {
+    collection: &'a mut OwnedCollection,
+    hasher: &'a KeyHasher,
+    /// If anybody wants them. They end once they are more than a change can carry.
+    operations: Option<&'a mut Vec<u8>>,
+    has_changed: bool,
+}
+
+impl<'a> Editor<'a> {
+    pub(crate) fn new(
+        collection: &'a mut OwnedCollection,
+        hasher: &'a KeyHasher,
+        operations: Option<&'a mut Vec<u8>>,
+    ) -> Self {
+        Self { collection, hasher, operations, has_changed: false }
+    }
+
+    /// The elements as they are by now.
+    pub fn read(&self) -> Collection<'_> {
+        self.collection.read()
+    }
+
+    pub(crate) fn has_changed(&self) -> bool {
+        self.has_changed
+    }
+
+    /// Gives a field of a hash a value, which is a change even if it had that. Returns whether the
+    /// field is new.
+    pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
+        let operation = Operation::Set(Element { name: field, value });
+        self.note(operation);
+        self.apply(operation)
+    }
+
+    /// Adds a member to a set. Returns whether it is new.
+    pub fn add(&mut self, member: &[u8]) -> bool {
+        self.resize(Operation::Set(Element::named(member)))
+    }
+
+    /// Gives a member of a sorted set a score, which must be a number. Returns the one that it had.
+    pub fn set_score(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        debug_assert!(!score.is_nan());
+        let old = self.read().score(member);
+        if old != Some(score) {
+            self.set(member, &PackedScore::from(score));
+        }
+        old
+    }
+
+    /// Removes a field or a member. Returns whether it was there.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.resize(Operation::Remove(name))
+    }
+
+    /// Puts a string into a list, where it gets this index: its length at most.
+    pub fn insert(&mut self, index: usize, string: &[u8]) {
+        self.resize(Operation::Insert(index, string));
+    }
+
+    /// Puts a string into a list in place of that of this index.
+    pub fn replace(&mut self, index: usize, string: &[u8]) {
+        let operation = Operation::Replace(index, string);
+        self.note(operation);
+        self.apply(operation);
+    }
+
+    /// Takes the elements of these indices out, as far as there are any.
+    pub fn cut(&mut self, indices: Range<usize>) {
+        if self.read().kind() == Kind::List {
+            let count = indices.end.min(self.read().len()).saturating_sub(indices.start);
+            self.resize(Operation::Cut { index: indices.start, count });
+            return;
+        }
+        // By their names: a copy may keep them in another order.
+        let mut names = Vec::new();
+        self.read().range(indices).for_each(|gone| Element::named(gone.name).write(&mut names));
+        Run(&names).for_each(|gone| _ = self.remove(gone.name));
+    }
+
+    /// Does what another editor has written down; `None` if that cannot be read to its end.
+    pub(in crate::store) fn repeat(&mut self, operations: &[u8]) -> Option<()> {
+        let (kind, mut rest) = (self.read().kind(), Run(operations));
+        while !rest.0.is_empty() {
+            self.apply(Operation::read(kind, &mut rest)?);
+        }
+        Some(())
+    }
+
+    /// Does what is a change only if it changes the number of elements. Returns whether it is.
+    fn resize(&mut self, operation: Operation<'_>) -> bool {
+        let is_change = self.apply(operation);
+        if is_change {
+            self.note(operation);
+        }
+        is_change
+    }
+
+    /// Returns whether the number of elements has changed.
+    fn apply(&mut self, mut operation: Operation<'_>) -> bool {
+        let len = self.read().len();
+        match &mut operation {
+            Operation::Insert(index, _)
+            | Operation::Replace(index, _)
+            | Operation::Cut { index, .. }
+                if *index > len =>
+            {
+                return false;
+            }
+            Operation::Cut { index, count } => *count = (len - *index).min(*count),
+            _ => {}
+        }
+        self.collection.apply(self.hasher, operation);
+        self.read().len() != len
+    }
+
+    fn note(&mut self, operation: Operation<'_>) {
+        self.has_changed = true;
+        if let Some(to) = self.operations.as_mut().filter(|to| to.len() <= CHANGE_BYTES_MAX) {
+            operation.write(to);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! An element, and how it is packed, in memory and in records alike:
+//!
+//! ```text
+//! 2 * bytes of the name, + 1 if there is a value | bytes of the value, if so | name | value
+//! ```
+//!
+//! Numbers have 7 bits in each byte, the lowest first; the eighth says that more follow.
+
+use std::ops::{Deref, Range};
+
+use smallvec::SmallVec;
+
+/// One thing in a collection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Element<'a> {
+    /// The field of a hash, the member of a set, the string in a list.
+    pub name: &'a [u8],
+    /// The value of a field, or a packed [score](Self::score); else empty.
+    pub value: &'a [u8],
+}
+
+impl<'a> Element<'a> {
+    /// One without a value.
+    pub(super) fn named(name: &'a [u8]) -> Self {
+        Self { name, value: b"" }
+    }
+
+    /// Its score, if it is of a sorted set.
+    #[inline]
+    pub fn score(self) -> f64 {
+        let bytes = self.value.iter().zip((0..8).rev());
+        f64::from_bits(bytes.fold(0, |bits, (byte, at)| bits | u64::from(*byte) << (8 * at)))
+    }
+
+    /// Bytes that it takes when packed.
+    pub(super) fn bytes(self) -> usize {
+        let of_number =
+            |number: usize| number.checked_ilog2().map_or(0, |log| log as usize / 7 + 1);
+        let (name, value) = (self.name.len(), self.value.len());
+        of_number(2 * name + 1) + of_number(value) + name + value
+    }
+
+    /// Appends it, packed.
+    pub(super) fn write(self, to: &mut Vec<u8>) {
+        write_number(2 * self.name.len() + usize::from(!self.value.is_empty()), to);
+        if !self.value.is_empty() {
+            write_number(self.value.len(), to);
+        }
+        to.extend_from_slice(self.name);
+        to.extend_from_slice(self.value);
+    }
+
+    /// Puts it in place of some bytes of a run, which gets no more memory than it needs.
+    pub(super) fn write_over(self, gone: Range<usize>, run: &mut Vec<u8>) {
+        let behind = SmallVec::<[u8; 1024]>::from_slice(&run[gone.end..]);
+        run.truncate(gone.start);
+        run.reserve_exact(self.bytes() + behind.len());
+        self.write(run);
+        run.extend_from_slice(&behind);
+    }
+}
+
+/// A score as the value of an element: its bytes from the highest on, without zeros at their end.
+/// So whole numbers take few.
+pub(super) struct PackedScore([u8; 8]);
+
+impl From<f64> for PackedScore {
+    fn from(score: f64) -> Self {
+        Self(score.to_be_bytes())
+    }
+}
+
+impl Deref for PackedScore {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0[..8 - u64::from_be_bytes(self.0).trailing_zeros() as usize / 8]
+    }
+}
+
+/// Packed elements, one behind the other.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Run<'a>(pub(super) &'a [u8]);
+
+impl<'a> Run<'a> {
+    /// Where the first element begins for which `is_it` holds, and that one; or where all end.
+    #[inline]
+    pub(super) fn seek(
+        mut self,
+        mut is_it: impl FnMut(Element<'a>) -> bool,
+    ) -> (usize, Option<Element<'a>>) {
+        let all = self.0.len();
+        loop {
+            let (offset, element) = (all - self.0.len(), self.next());
+            if element.is_none_or(&mut is_it) {
+                return (offset, element);
+            }
+        }
+    }
+
+    /// Bytes of the first so many.
+    pub(super) fn bytes_of(mut self, count: usize) -> usize {
+        let all = self.0.len();
+        self.by_ref().take(count).for_each(drop);
+        all - self.0.len()
+    }
+
+    /// From the last to the first.
+    pub(super) fn backwards(self) -> impl Iterator<Item = Element<'a>> {
+        self.collect::<Vec<_>>().into_iter().rev()
+    }
+
+    /// Takes a number that stands between elements.
+    #[inline]
+    pub(super) fn number(&mut self) -> Option<usize> {
+        let mut number = 0;
+        for shift in [0, 7, 14, 21, 28, 35] {
+            let byte = *self.0.split_off_first()?;
+            number |= usize::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(number);
+            }
+        }
+        None
+    }
+}
+
+impl<'a> Iterator for Run<'a> {
+    type Item = Element<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Element<'a>> {
+        let head = self.number()?;
+        let value_bytes = if head % 2 == 1 { self.number()? } else { 0 };
+        Some(Element {
+            name: self.0.split_off(..head / 2)?,
+            value: self.0.split_off(..value_bytes)?,
+        })
+    }
+}
+
+#[inline]
+pub(super) fn write_number(mut number: usize, to: &mut Vec<u8>) {
+    while number >= 0x80 {
+        to.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    to.push(number as u8);
+}

@@ -1,0 +1,26 @@
+//! Hashes, lists, sets and sorted sets.
+//!
+//! All four are runs of packed [`Element`]s, and differ in their order. A small one lies in its
+//! entry. A large one is a sequence of pages, or two for a sorted set. They are read through a
+//! [`Collection`], and changed through an [`Editor`], which writes down what copies have to do.
+
+mod editor;
+mod element;
+mod kind;
+mod large;
+mod operation;
+mod owned;
+mod page;
+mod sequence;
+mod small;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use editor::Editor;
+pub use element::Element;
+pub use kind::{Kind, Unfit};
+pub(super) use large::Large;
+pub(super) use owned::Form;
+pub use owned::OwnedCollection;
+pub use view::Collection;

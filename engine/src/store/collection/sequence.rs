@@ -1,0 +1,297 @@
+//! Any number of elements in an order: a tree of fixed height, whose blocks hold pages.
+//!
+//! Blocks and pages know how many elements they have, which gives each element an index. A change
+//! rewrites a page or two and may move the heads of one block's pages: nothing is ever balanced or
+//! hashed anew as a whole.
+
+use super::element::{Element, Run};
+use super::page::{Order, Page};
+
+/// Pages of a block at most: 8 KiB of their heads.
+const PAGES_MAX: usize = if cfg!(test) { 4 } else { 256 };
+
+/// Neighbours that have lost elements are joined when they fill one in so many parts together:
+/// what is joined is far from being split again.
+const SPARSE: usize = 2;
+
+/// Elements in an order. No block is empty, nor is any page.
+#[derive(Clone, Debug)]
+pub(super) struct Sequence {
+    pub(super) order: Order,
+    blocks: Vec<Block>,
+    len: usize,
+    /// Of elements, and of the heads of their pages.
+    bytes: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Block {
+    len: usize,
+    pages: Vec<Page>,
+}
+
+/// Where an element begins, or a page ends. It is good until the next change.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Spot {
+    block: usize,
+    page: usize,
+    offset: usize,
+}
+
+impl Sequence {
+    pub(super) fn new(order: Order) -> Self {
+        Self { order, blocks: Vec::new(), len: 0, bytes: 0 }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Bytes that it takes from the allocator, as asked for.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.blocks.capacity() * size_of::<Block>()
+    }
+
+    /// Where an element belongs by the order, and the one of its name and weight that is there.
+    #[inline]
+    pub(super) fn find(&self, wanted: Element<'_>) -> (Spot, Option<Element<'_>>) {
+        let (weight, name) = (self.order.weight(wanted), wanted.name);
+        let (spot, there) = self.seek(
+            |page| page.weight < weight || page.weight == weight && page.first().name <= name,
+            |element| (self.order.weight(element), element.name) < (weight, name),
+        );
+        (spot, there.filter(|there| there.name == name))
+    }
+
+    /// Where the elements end for which something holds that holds for none behind them.
+    pub(super) fn partition(&self, is_before: impl Fn(Element<'_>) -> bool) -> Spot {
+        self.seek(|page| is_before(page.first()), &is_before).0
+    }
+
+    /// The first element that is not before, in the last page that begins before.
+    #[inline]
+    fn seek(
+        &self,
+        begins_before: impl Fn(&Page) -> bool,
+        is_before: impl Fn(Element<'_>) -> bool,
+    ) -> (Spot, Option<Element<'_>>) {
+        let Some((_, later)) = self.blocks.split_first() else { return Default::default() };
+        let block = later.partition_point(|block| begins_before(&block.pages[0]));
+        let pages = &self.blocks[block].pages;
+        let page = pages[1..].partition_point(begins_before);
+        let (offset, there) = pages[page].run().seek(|element| !is_before(element));
+        (Spot { block, page, offset }, there)
+    }
+
+    /// Where the element of an index begins; the end if there are not so many.
+    pub(super) fn spot(&self, index: usize) -> Spot {
+        if self.len == 0 {
+            return Spot::default();
+        }
+        let (block, index) = locate(&self.blocks, |block| block.len, self.len, index);
+        let Block { len, pages } = &self.blocks[block];
+        let (page, index) = locate(pages, |page| page.len, *len, index);
+        let Page { len, packed, .. } = &pages[page];
+        Spot {
+            block,
+            page,
+            offset: if index < *len { Run(packed).bytes_of(index) } else { packed.len() },
+        }
+    }
+
+    /// Number of the elements before a spot.
+    pub(super) fn index(&self, Spot { block, page, offset }: Spot) -> usize {
+        let Some(Block { pages, .. }) = self.blocks.get(block) else { return 0 };
+        let in_blocks: usize = self.blocks[..block].iter().map(|block| block.len).sum();
+        let in_pages: usize = pages[..page].iter().map(|page| page.len).sum();
+        in_blocks + in_pages + Run(&pages[page].packed[..offset]).count()
+    }
+
+    /// The elements from a spot on.
+    pub(super) fn behind(
+        &self,
+        Spot { block, page, mut offset }: Spot,
+    ) -> impl Iterator<Item = Element<'_>> {
+        let pages = self.blocks[block..].iter().flat_map(|block| &block.pages).skip(page);
+        pages.flat_map(move |page| Run(&page.packed[std::mem::take(&mut offset)..]))
+    }
+
+    /// The elements before a spot, the nearest first.
+    pub(super) fn before(
+        &self,
+        Spot { block, page, offset }: Spot,
+    ) -> impl Iterator<Item = Element<'_>> {
+        let pages = self.blocks.get(block).map_or(&[][..], |block| &block.pages);
+        let earlier =
+            self.blocks[..block].iter().flat_map(|block| &block.pages).chain(&pages[..page]);
+        let nearest = pages.get(page).map(|page| Run(&page.packed[..offset]));
+        earlier.map(Page::run).chain(nearest).rev().flat_map(Run::backwards)
+    }
+
+    /// Puts an element at a spot, in place of the one there if it `replaces`.
+    pub(super) fn put(&mut self, spot: Spot, replaces: bool, element: Element<'_>) {
+        if self.blocks.is_empty() {
+            self.blocks = vec![Block::default()];
+            self.add_page(0, 0, Page::default());
+        }
+        let block = &mut self.blocks[spot.block];
+        let page = &mut block.pages[spot.page];
+        let gone_bytes = Run(&page.packed[spot.offset..]).bytes_of(replaces.into());
+        let gone = spot.offset..spot.offset + gone_bytes;
+        block.len += usize::from(!replaces);
+        self.len += usize::from(!replaces);
+        self.bytes = self.bytes + element.bytes() - gone_bytes;
+        if page.has_room(gone_bytes, element) {
+            page.write(&self.order, gone, element);
+        } else {
+            if replaces {
+                page.cut(&self.order, gone, 1);
+            }
+            self.put_apart(spot, element);
+        }
+    }
+
+    /// Splits a full page at the spot, which leaves it full if elements come in their order.
+    fn put_apart(&mut self, Spot { block, page, offset }: Spot, element: Element<'_>) {
+        let full = &mut self.blocks[block].pages[page];
+        if (1..full.packed.len()).contains(&offset) {
+            let behind = full.split_off(&self.order, offset);
+            self.add_page(block, page + 1, behind);
+        }
+        let (at, mut own) = (page + usize::from(offset > 0), Page::default());
+        own.write(&self.order, 0..0, element);
+        self.add_page(block, at, own);
+        self.join_pages(block, at, 1);
+        let Block { len, pages } = &mut self.blocks[block];
+        if pages.len() > PAGES_MAX {
+            let behind = pages.split_off(pages.len() / 2);
+            pages.shrink_to_fit();
+            let next = Block { len: behind.iter().map(|page| page.len).sum(), pages: behind };
+            *len -= next.len;
+            self.blocks.insert(block + 1, next);
+        }
+    }
+
+    /// Takes out elements from a spot on, as far as its page goes. Returns how many.
+    pub(super) fn cut(&mut self, spot: Spot, count_max: usize) -> usize {
+        let block = &mut self.blocks[spot.block];
+        let page = &mut block.pages[spot.page];
+        let mut kept = Run(&page.packed[spot.offset..]);
+        let count = kept.by_ref().take(count_max).count();
+        let gone = spot.offset..page.packed.len() - kept.0.len();
+        block.len -= count;
+        self.len -= count;
+        self.bytes -= gone.len();
+        if count == page.len {
+            self.take_page(spot.block, spot.page);
+        } else {
+            page.cut(&self.order, gone, count);
+            self.join_pages(spot.block, spot.page, SPARSE);
+        }
+        self.join_blocks(spot.block);
+        count
+    }
+
+    fn join_pages(&mut self, block: usize, at: usize, parts: usize) {
+        if let Some(first) =
+            pair_with(&self.blocks[block].pages, at, |one, next| one.fits_with(next, parts))
+        {
+            let next = self.take_page(block, first + 1);
+            self.blocks[block].pages[first].append(&next);
+        }
+    }
+
+    fn join_blocks(&mut self, at: usize) {
+        let fit =
+            |one: &Block, next: &Block| one.pages.len() + next.pages.len() <= PAGES_MAX / SPARSE;
+        if self.blocks[at].pages.is_empty() {
+            self.blocks.remove(at);
+        } else if let Some(first) = pair_with(&self.blocks, at, fit) {
+            let next = self.blocks.remove(first + 1);
+            let Block { len, pages } = &mut self.blocks[first];
+            *len += next.len;
+            pages.reserve_exact(next.pages.len());
+            pages.extend(next.pages);
+        }
+    }
+
+    fn add_page(&mut self, block: usize, at: usize, page: Page) {
+        self.bytes += size_of::<Page>();
+        self.blocks[block].pages.reserve_exact(1);
+        self.blocks[block].pages.insert(at, page);
+    }
+
+    fn take_page(&mut self, block: usize, at: usize) -> Page {
+        self.bytes -= size_of::<Page>();
+        let page = self.blocks[block].pages.remove(at);
+        self.blocks[block].pages.shrink_to_fit();
+        page
+    }
+}
+
+/// Which of these parts, with `all` elements, has that of an index, and its index there. They are
+/// counted from the nearer end, so that queues never count far.
+fn locate<T>(parts: &[T], len: impl Fn(&T) -> usize, all: usize, index: usize) -> (usize, usize) {
+    let (mut at, mut before) = if index < all / 2 {
+        (0, 0)
+    } else {
+        (parts.len() - 1, all - len(&parts[parts.len() - 1]))
+    };
+    while before > index {
+        at -= 1;
+        before -= len(&parts[at]);
+    }
+    while at + 1 < parts.len() && before + len(&parts[at]) <= index {
+        before += len(&parts[at]);
+        at += 1;
+    }
+    (at, index - before)
+}
+
+/// The first of two neighbours that `fit`, one of which is `at`.
+fn pair_with<T>(parts: &[T], at: usize, fit: impl Fn(&T, &T) -> bool) -> Option<usize> {
+    (at.saturating_sub(1)..=at)
+        .find(|first| parts.get(first + 1).is_some_and(|next| fit(&parts[*first], next)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Sequence {
+        /// All that is kept is what counting anew finds.
+        pub(in crate::store) fn check(&self) {
+            let pages = || self.blocks.iter().flat_map(|block| &block.pages);
+            for page in pages() {
+                assert_eq!(
+                    (page.len, page.weight),
+                    (page.run().count(), self.order.weight(page.first()))
+                );
+                assert!(page.len == 1 || page.fits_with(&Page::default(), 1));
+            }
+            for Block { len, pages } in &self.blocks {
+                assert!((1..=PAGES_MAX).contains(&pages.capacity()));
+                assert_eq!(*len, pages.iter().map(|page| page.len).sum::<usize>());
+            }
+            assert_eq!(self.len, pages().map(|page| page.len).sum::<usize>());
+            assert_eq!(
+                self.bytes,
+                pages().map(|page| size_of::<Page>() + page.packed.len()).sum::<usize>()
+            );
+        }
+    }
+
+    #[test]
+    fn pages_stay_full_wherever_a_row_of_elements_grows() {
+        let indices: [fn(usize) -> usize; 4] =
+            [|_| 0, |len| len, |len| len.min(8), |len| len.saturating_sub(8)];
+        for index in indices {
+            let mut sequence = Sequence::new(Order::Given);
+            for len in 0..1000 {
+                sequence.put(sequence.spot(index(len)), false, Element::named(b"a"));
+            }
+            let pages: usize = sequence.blocks.iter().map(|block| block.pages.len()).sum();
+            assert!(pages < 260, "{pages}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! A collection that lies in its entry: its kind, the number of its elements, and these, packed.
+//!
+//! They stand as in a small one of Redis, on which applications have come to rely: in the order of
+//! their arrival, but integers of a set by their value, and a sorted set by its scores.
+
+use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
+
+use super::element::{Element, Run};
+use super::kind::Kind;
+use super::operation::Operation;
+
+/// Bytes of a small collection at most: each change copies them.
+const BYTES_MAX: usize = 4 << 10;
+
+const HEAD_BYTES: usize = 2;
+
+const _: () = assert!(PACKED_ELEMENTS_MAX <= u8::MAX as usize);
+
+pub(super) fn empty(kind: Kind) -> Vec<u8> {
+    vec![kind as u8, 0]
+}
+
+/// Its kind, the number of its elements, and these.
+#[inline]
+pub(super) fn read(packed: &[u8]) -> (Kind, usize, Run<'_>) {
+    let kind = Kind::of_number(packed[0]).expect("it was packed here");
+    (kind, usize::from(packed[1]), Run(&packed[HEAD_BYTES..]))
+}
+
+/// Does an operation that reaches no further than the elements, unless the collection would not be
+/// small any more. Returns whether it has.
+pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
+    let (kind, len, run) = read(packed);
+    let named = |name| {
+        let (offset, there) = run.clone().seek(|element| element.name == name);
+        (offset, usize::from(there.is_some()))
+    };
+    let at = |index| run.clone().bytes_of(index);
+    let ((offset, count), new) = match operation {
+        Operation::Set(element) => (named(element.name), Some(element)),
+        Operation::Remove(name) => (named(name), None),
+        Operation::Insert(index, name) => ((at(index), 0), Some(Element::named(name))),
+        Operation::Replace(index, name) => {
+            ((at(index), usize::from(index < len)), Some(Element::named(name)))
+        }
+        Operation::Cut { index, count } => ((at(index), count), None),
+    };
+    if kind == Kind::Set && count > 0 && new.is_some() {
+        // A member that is there must not move.
+        return true;
+    }
+    let start = HEAD_BYTES + offset;
+    let gone = start..start + Run(&packed[start..]).bytes_of(count);
+    let len = len - count + usize::from(new.is_some());
+    if len > PACKED_ELEMENTS_MAX
+        || packed.len() - gone.len() + new.map_or(0, Element::bytes) > BYTES_MAX
+    {
+        return false;
+    }
+    packed[1] = len as u8;
+    packed.drain(gone);
+    if let Some(new) = new {
+        let start =
+            HEAD_BYTES + sorted_offset(kind, Run(&packed[HEAD_BYTES..]), new).unwrap_or(offset);
+        new.write_over(start..start, packed);
+    }
+    true
+}
+
+/// Where an element belongs, if it is one that is sorted.
+fn sorted_offset(kind: Kind, run: Run<'_>, new: Element<'_>) -> Option<usize> {
+    let integer = |element: Element<'_>| str::from_utf8(element.name).ok()?.parse::<i64>().ok();
+    match kind {
+        Kind::Hash | Kind::List => None,
+        Kind::Set => integer(new).map(|new| run.seek(|other| integer(other) > Some(new)).0),
+        Kind::SortedSet => {
+            let new = (new.score(), new.name);
+            Some(run.seek(|other| (other.score(), other.name) > new).0)
+        }
+    }
+}

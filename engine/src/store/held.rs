@@ -1,0 +1,48 @@
+//! What an entry holds by reference.
+
+use super::collection::{Collection, Large};
+use crate::long::{Long, Stored};
+
+/// A value that lies outside of its entry.
+pub(super) enum Held {
+    String(Stored),
+    /// The number of its kind, and itself, except while it is changed.
+    Collection([u8; 1], Option<Box<Large>>),
+}
+
+impl Held {
+    pub(super) fn collection(large: Box<Large>) -> Self {
+        Self::Collection([Collection::large(&large).kind() as u8], Some(large))
+    }
+
+    /// What [`Entry::value`](super::Entry::value) shows of it.
+    pub(super) fn value(&self) -> &[u8] {
+        match self {
+            Self::String(stored) => stored.value(),
+            Self::Collection(kind, _) => kind,
+        }
+    }
+
+    pub(super) fn string(&self) -> Option<&Long> {
+        match self {
+            Self::String(stored) => Some(stored.value()),
+            Self::Collection(..) => None,
+        }
+    }
+
+    pub(super) fn large(&self) -> Option<&Large> {
+        match self {
+            Self::String(_) => None,
+            Self::Collection(_, large) => large.as_deref(),
+        }
+    }
+
+    /// Bytes of all that it takes from the allocator.
+    #[cold]
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::String(stored) => Stored::EXTRA_BYTES + stored.value().len(),
+            Self::Collection(..) => size_of::<Self>() + self.large().map_or(0, Large::bytes),
+        }
+    }
+}

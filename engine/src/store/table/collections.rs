@@ -1,0 +1,62 @@
+//! The collections among the entries of a table. One is changed by taking it out, which copies a
+//! small one and leaves a large one's entry hollow, and putting it back.
+
+use piccolo_schema::ids::Version;
+use piccolo_schema::time::UnixMillis;
+
+use super::SlotTable;
+use crate::store::collection::{Collection, Form, OwnedCollection, Unfit};
+use crate::store::content::{Content, Meta, Value};
+use crate::store::held::Held;
+
+/// Bytes by which most changes make a small collection longer at most.
+const GROWTH_BYTES: usize = 128;
+
+impl SlotTable {
+    /// The collection under `key`, expired or not.
+    ///
+    /// # Errors
+    ///
+    /// The key holds a string.
+    #[inline]
+    pub fn collection(&self, hash: u64, key: &[u8]) -> Result<Option<Collection<'_>>, Unfit> {
+        let Some(handle) = self.parts.part(hash).handle(hash, key) else { return Ok(None) };
+        match (handle.held().and_then(Held::large), handle.entry()) {
+            (Some(large), _) => Ok(Some(Collection::large(large))),
+            (None, entry) if entry.is_collection => Ok(Some(Collection::small(entry.value))),
+            (None, _) => Err(Unfit::WrongType),
+        }
+    }
+
+    /// Takes the collection under `key` out, if there is one. Its entry must be written or removed
+    /// before anything else is done with it.
+    pub(crate) fn take_collection(&mut self, hash: u64, key: &[u8]) -> Option<OwnedCollection> {
+        let handle = self.parts.part_mut(hash).find(hash, key).ok()?;
+        if let Some(Held::Collection(_, large)) = handle.held_mut() {
+            let large = large.take()?;
+            self.entry_bytes -= large.bytes();
+            return Some(OwnedCollection(Form::Large(large)));
+        }
+        let entry = Some(handle.entry()).filter(|entry| entry.is_collection)?;
+        let mut packed = Vec::with_capacity(entry.value.len() + GROWTH_BYTES);
+        packed.extend_from_slice(entry.value);
+        Some(OwnedCollection(Form::Small(packed)))
+    }
+
+    /// Has `key` hold a collection, or nothing if that is empty.
+    pub(in crate::store) fn put_collection(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        collection: OwnedCollection,
+        expires: Option<UnixMillis>,
+        version: Version,
+    ) {
+        let content = |value| Content { expires, version, meta: Meta::Set(b""), value };
+        match collection.0 {
+            _ if collection.read().is_empty() => self.remove(hash, key),
+            Form::Small(ref packed) => self.write(hash, key, content(Value::Small(packed))),
+            Form::Large(large) => self.write(hash, key, content(Value::Large(large))),
+        };
+    }
+}

@@ -1,0 +1,157 @@
+//! A slot as records, piece by piece while it changes: for snapshots and the images of the log.
+//!
+//! Entries go in the order of their hash. Whoever gets them is also told all changes of keys below
+//! the cursor. A large collection counts as below from its first piece on, so that its copy has at
+//! any time a part of its present elements, and at least those before the cursor's place.
+
+use piccolo_ring::group::Cursor;
+use piccolo_schema::database::Database;
+
+use super::Tables;
+use crate::store::collection::Collection;
+use crate::store::record::{Alter, Record};
+use crate::store::{Entry, KeyHasher, SlotTable};
+
+impl Tables {
+    /// Appends about so many bytes of records, of all databases. Returns where the next piece
+    /// begins, `None` at the end.
+    pub(crate) fn write_piece(
+        &self,
+        hasher: &KeyHasher,
+        from: Cursor,
+        bytes_aim: usize,
+        to: &mut Vec<u8>,
+    ) -> Option<Cursor> {
+        let mut piece = Piece { hasher, bytes_aim, to, operations: Vec::new(), unfinished: None };
+        let end = if from.place > 0 {
+            self.iter().for_each(|source| piece.go_on_inside(source, from));
+            Some(from.below)
+        } else if from.below == 0 && self.bytes() <= bytes_aim {
+            self.iter()
+                .for_each(|source| source.1.visit_all(|entry| piece.write(source, entry, None)));
+            None
+        } else if self.closed.is_none() {
+            self.open.walk(hasher, from.below, |hash, entry| {
+                piece.write(
+                    (self.database, &self.open),
+                    entry,
+                    hash.checked_add(1).map(Cursor::from),
+                );
+                piece.to.len() < bytes_aim
+            })
+        } else {
+            self.write_abreast(&mut piece, from.below)
+        };
+        piece.unfinished.or(end.map(Cursor::from))
+    }
+
+    /// Writes the entries of several tables up to one hash, which is returned.
+    fn write_abreast(&self, piece: &mut Piece<'_>, from: u64) -> Option<u64> {
+        let (hasher, share) = (piece.hasher, piece.bytes_aim / self.iter().count());
+        let end =
+            self.iter().filter_map(|(_, table)| hash_behind(table, hasher, from, share)).min();
+        for source in self.iter() {
+            source.1.walk(hasher, from, |hash, entry| {
+                let is_inside = end.is_none_or(|end| hash < end);
+                if is_inside {
+                    piece.write(
+                        source,
+                        entry,
+                        end.filter(|end| hash + 1 == *end).map(Cursor::from),
+                    );
+                }
+                is_inside
+            });
+        }
+        end
+    }
+
+    /// Equal for equal entries, however they came about.
+    pub fn digest(&self, hasher: &KeyHasher) -> u64 {
+        let (mut sum, mut bytes) = (0_u64, Vec::new());
+        for (database, table) in self.iter() {
+            table.walk(hasher, 0, |_, entry| {
+                bytes.clear();
+                match collection_of(table, hasher, entry) {
+                    Some(collection) => {
+                        let digest = collection.digest(hasher).to_le_bytes();
+                        alter(entry, collection, &digest).write_in(database, &mut bytes);
+                    }
+                    None => Record::Put(entry).write_in(database, &mut bytes),
+                }
+                sum = sum.wrapping_add(hasher.hash(&bytes));
+                true
+            });
+        }
+        sum
+    }
+}
+
+type Source<'a> = (Database, &'a SlotTable);
+
+/// A piece while it is written.
+struct Piece<'a> {
+    hasher: &'a KeyHasher,
+    bytes_aim: usize,
+    to: &'a mut Vec<u8>,
+    operations: Vec<u8>,
+    /// Where the collections go on that had no room. Their keys have one hash, as one key has in
+    /// several databases, and the lowest place counts: an element that comes twice does no harm.
+    unfinished: Option<Cursor>,
+}
+
+impl Piece<'_> {
+    /// Writes an entry: whole, or from the place of a cursor that stands right behind its key.
+    #[inline]
+    fn write(&mut self, (database, table): Source<'_>, entry: Entry<'_>, inside: Option<Cursor>) {
+        let Some(collection) = collection_of(table, self.hasher, entry) else {
+            return Record::Put(entry).write_in(database, self.to);
+        };
+        let (from, bytes_aim) =
+            inside.map_or((0, usize::MAX), |cursor| (cursor.place, self.bytes_aim));
+        self.operations.clear();
+        let next = collection.write(from, bytes_aim, &mut self.operations);
+        alter(entry, collection, &self.operations).write_in(database, self.to);
+        let next = inside.zip(next).map(|(cursor, place)| Cursor { place, ..cursor });
+        self.unfinished = self.unfinished.into_iter().chain(next).min();
+    }
+
+    fn go_on_inside(&mut self, source: Source<'_>, from: Cursor) {
+        let hasher = self.hasher;
+        source.1.walk(hasher, from.below - 1, |hash, entry| {
+            if hash < from.below
+                && collection_of(source.1, hasher, entry).is_some_and(Collection::is_large)
+            {
+                self.write(source, entry, Some(from));
+            }
+            false
+        });
+    }
+}
+
+fn alter<'a>(entry: Entry<'a>, collection: Collection<'_>, operations: &'a [u8]) -> Record<'a> {
+    let Entry { key, expires, version, .. } = entry;
+    Record::Alter(Alter { key, kind: collection.kind(), operations, expires, version })
+}
+
+#[inline]
+fn collection_of<'a>(
+    table: &'a SlotTable,
+    hasher: &KeyHasher,
+    entry: Entry<'_>,
+) -> Option<Collection<'a>> {
+    entry.is_collection.then(|| table.collection(hasher.hash(entry.key), entry.key).ok()?)?
+}
+
+/// The hash right behind entries of so many bytes, if there are as many.
+fn hash_behind(table: &SlotTable, hasher: &KeyHasher, from: u64, mut bytes: usize) -> Option<u64> {
+    let mut last = None;
+    table.walk(hasher, from, |hash, entry| {
+        let value_bytes =
+            collection_of(table, hasher, entry).map_or(entry.value.len(), Collection::bytes);
+        bytes = bytes.saturating_sub(entry.key.len() + value_bytes);
+        last = (bytes == 0).then_some(hash);
+        last.is_none()
+    });
+    last?.checked_add(1)
+}
