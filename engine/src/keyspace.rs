@@ -48,6 +48,8 @@ pub struct Keyspace<'a> {
     changes: Option<&'a mut Changes>,
     dirty: bool,
     expired: u32,
+    /// How often chance was needed.
+    seeds: u32,
     /// Takes the lookups of what runs now.
     lookups: Option<&'a mut Lookups>,
     /// Where `lookups` is put aside while what runs does not only read.
@@ -78,6 +80,7 @@ impl<'a> Keyspace<'a> {
             changes,
             dirty: false,
             expired: 0,
+            seeds: 0,
             lookups: None,
             lookups_paused: None,
             value_bytes_max: VALUE_BYTES_MAX,

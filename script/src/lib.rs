@@ -10,11 +10,13 @@ mod machine;
 mod number;
 mod reply;
 mod run;
+mod shortest;
 
 pub use header::Header;
 pub use luau::MEMORY_BYTES_MAX;
 pub use machine::{Input, Machine, Script, TEXT_BYTES_MAX};
 pub use run::Host;
+pub use shortest::Shortest;
 
 /// The name of a text: its SHA-1 in small hexadecimal digits.
 pub fn name_of(text: &[u8]) -> String {

@@ -3,8 +3,9 @@
 use std::ffi::CStr;
 
 use crate::luau::{HEAP_BYTES_MAX, Stack, Value};
-use crate::number::{general, leading, truncated};
+use crate::number::{leading, truncated};
 use crate::run::{DEPTH_MAX, Raise, Run};
+use crate::shortest::Shortest;
 
 /// Pushes a table with one field.
 pub(crate) fn push_tagged(stack: &mut Stack, tag: &str, value: Value<'_>) {
@@ -31,19 +32,37 @@ pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [
             stack.push(Value::Text(text));
             rest = behind.get(2..)?;
         }
-        b'*' => {
+        b'*' => rest = push_items(stack, b'*', integer()?, rest)?,
+        kind @ (b'%' | b'~') => {
             stack.push(Value::Table);
-            for number in 1..=integer()? {
-                stack.push(Value::Number(number as f64));
-                rest =
-                    push_reply(stack, rest).filter(|_| stack.memory_bytes() <= HEAP_BYTES_MAX)?;
-                stack.put();
-            }
+            stack.push(Value::Text(if kind == b'%' { b"map" } else { b"set" }));
+            rest = push_items(stack, kind, integer()?, rest)?;
+            stack.put();
         }
         kind => {
             debug_assert_eq!(kind, b'_', "no command that scripts may call answers so");
             stack.push(Value::Nil);
         }
+    }
+    Some(rest)
+}
+
+/// Pushes a table of the items of an array, a map or a set, as [`push_reply`] does.
+fn push_items<'a>(stack: &mut Stack, kind: u8, count: i64, mut rest: &'a [u8]) -> Option<&'a [u8]> {
+    stack.push(Value::Table);
+    for number in 1..=count {
+        match kind {
+            b'*' => stack.push(Value::Number(number as f64)),
+            _ => rest = push_reply(stack, rest)?,
+        }
+        match kind {
+            b'~' => stack.push(Value::Boolean(true)),
+            _ => rest = push_reply(stack, rest)?,
+        }
+        if stack.memory_bytes() > HEAP_BYTES_MAX {
+            return None;
+        }
+        stack.put();
     }
     Some(rest)
 }
@@ -131,7 +150,7 @@ impl ReplyWriter<'_, '_> {
                 write_line(b'-', &text[..text.len() - ends], self.out);
             }
             (b"ok", Value::Text(text)) => write_line(b'+', text, self.out),
-            (b"double", Value::Number(number)) => self.digits(b',', general(number, 17).as_bytes()),
+            (b"double", Value::Number(number)) => self.digits(b',', &Shortest::of(number)),
             (b"big_number", Value::Text(text)) => self.digits(b'(', text),
             (b"verbatim_string", Value::Table) => return Ok(self.verbatim(stack)),
             (b"map" | b"set", Value::Table) => self.pairs(stack, tag == b"map", depth)?,

@@ -50,6 +50,59 @@ pub(super) enum BadArgument {
     GtWithLt,
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(&'static str),
+
+    #[error("ERR invalid cursor")]
+    Cursor,
+    #[error("ERR index out of range")]
+    Index,
+    #[error("ERR value is out of range")]
+    OutOfRange,
+    #[error("ERR value is out of range, must be positive")]
+    Count,
+    #[error("ERR value is out of range, value must between {} and {}", -i64::MAX, i64::MAX)]
+    NoOpposite,
+    /// Of the option named.
+    #[error("ERR {0} can't be negative")]
+    Negative(&'static str),
+    #[error(
+        "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
+         negative to start from the end of the list"
+    )]
+    RankZero,
+    #[error("ERR hash value is not an integer")]
+    FieldInteger,
+    #[error("ERR hash value is not a float")]
+    FieldFloat,
+    #[error("ERR value is NaN or Infinity")]
+    Infinite,
+    #[error("ERR resulting score is not a number (NaN)")]
+    ScoreNotANumber,
+    #[error("ERR min or max is not a float")]
+    ScoreRange,
+    #[error("ERR min or max not valid string range item")]
+    NameRange,
+    #[error("ERR XX and NX options at the same time are not compatible")]
+    XxWithNx,
+    #[error("ERR GT, LT, and/or NX options at the same time are not compatible")]
+    GtLtNx,
+    #[error("ERR INCR option supports a single increment-element pair")]
+    SeveralIncrements,
+    #[error(
+        "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
+    )]
+    LimitByRank,
+    #[error("ERR syntax error, WITHSCORES not supported in combination with BYLEX")]
+    ScoresByName,
+
+    #[error("ERR value is out of range: at most {0} elements are drawn with repeats")]
+    Repeats(usize),
+    #[error(
+        "ERR the reply is longer than {0} bytes: ask for less at once, by ranges or with HSCAN, \
+         SSCAN or ZSCAN"
+    )]
+    ReplyTooLong(usize),
+    #[error("ERR the reply is longer than {0} bytes, and nothing was taken: pop fewer at once")]
+    PopTooLong(usize),
 }
 
 impl BadArgument {

@@ -1,12 +1,12 @@
 //! The commands of Redis that there are not, and what a client that calls one is told.
 
 /// What is told of types of values that there are not.
-const STRINGS_ALONE: &str = "Values are strings here";
+const OTHER_TYPE: &str = "Values are strings, hashes, lists, sets and sorted sets here";
 
 /// The commands of Redis 7.0 that there are not, by the group that Redis has them in, and what a
 /// client that calls one is told beside.
 pub(super) const MISSING: &[(&str, &str, &str)] = &[
-    ("bitmap", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit", STRINGS_ALONE),
+    ("bitmap", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit", OTHER_TYPE),
     (
         "generic",
         "dump migrate restore sort sort_ro",
@@ -16,20 +16,13 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
         "geo",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
          georadiusbymember_ro geosearch geosearchstore",
-        STRINGS_ALONE,
+        OTHER_TYPE,
     ),
-    (
-        "hash",
-        "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan \
-         hset hsetnx hstrlen hvals",
-        STRINGS_ALONE,
-    ),
-    ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", STRINGS_ALONE),
+    ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", OTHER_TYPE),
     (
         "list",
-        "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush \
-         lpushx lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
-        STRINGS_ALONE,
+        "blmove blmpop blpop brpop brpoplpush",
+        "No command waits here: ask again and again with LPOP, RPOP or LMOVE",
     ),
     (
         "pubsub",
@@ -50,24 +43,21 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
     ),
     ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),
     (
-        "set",
-        "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember \
-         smove spop srandmember srem sscan sunion sunionstore",
-        STRINGS_ALONE,
+        "several keys",
+        "lmpop sdiff sdiffstore sinter sintercard sinterstore sunion sunionstore zdiff zdiffstore \
+         zinter zintercard zinterstore zmpop zrangestore zunion zunionstore",
+        "See the commands that there are: COMMAND LIST",
     ),
     (
         "sorted-set",
-        "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard \
-         zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex \
-         zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore \
-         zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
-        STRINGS_ALONE,
+        "bzmpop bzpopmax bzpopmin",
+        "No command waits here: ask again and again with ZPOPMIN or ZPOPMAX",
     ),
     (
         "stream",
         "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
          xrevrange xsetid xtrim",
-        STRINGS_ALONE,
+        OTHER_TYPE,
     ),
     ("string", "lcs", "See the commands that there are: COMMAND LIST"),
 ];

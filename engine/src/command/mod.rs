@@ -10,6 +10,7 @@ pub mod registry;
 pub mod spec;
 
 mod bad_argument;
+mod collections;
 mod containers;
 mod counters;
 pub(crate) mod databases;

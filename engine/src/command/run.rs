@@ -90,7 +90,7 @@ impl Execution<'_> {
         while at < self.body.len() {
             self.spans.clear();
             let start = answers.len();
-            let mut answer = Reply::new(&mut answers, resp3);
+            let mut answer = Reply::new(&mut answers, resp3).behind(start);
             let expectation = UNANSWERED_HEADS.iter().any(|head| self.body[at..].starts_with(head));
             let end = self.run_one(at, expectation, keyspace, &mut answer);
             if end <= at {

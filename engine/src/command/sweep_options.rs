@@ -42,7 +42,7 @@ pub(crate) fn flush_mode(args: &Args<'_>, index: usize) -> Result<(), &'static s
 }
 
 /// A cursor as Redis reads it: nothing is 0, and a negative one lies behind every key.
-fn cursor(text: &[u8]) -> Option<u64> {
+pub(super) fn cursor(text: &[u8]) -> Option<u64> {
     match text {
         b"" => Some(0),
         [b'-', digits @ ..] => number::parse_u64(digits).map(u64::wrapping_neg),

@@ -1,6 +1,7 @@
 //! Every command, as a table. Names, arities, flags and positions of keys are those of Redis 7,
 //! from which clients learn how to route.
 
+use super::collections::{hashes, lists, sets, sorted_sets};
 use super::row::{SUBCOMMANDS, behind, commands, count, joined};
 use super::spec::Given::{Name, Text};
 use super::spec::Merge::{Ok, Sum, Values};
@@ -17,7 +18,7 @@ use super::{containers, counters, expiry, many, native, rename, slot, strings};
 pub(super) const CLIENT: &[Command] = &joined::<{ count(TABLES) }>(TABLES);
 
 /// The rows of a type of collection lie beside its handlers.
-const TABLES: &[&[Command]] = &[BASIC];
+const TABLES: &[&[Command]] = &[BASIC, hashes::ROWS, lists::ROWS, sets::ROWS, sorted_sets::ROWS];
 
 /// Strings, keys of any type, and what has no keys.
 const BASIC: &[Command] = commands! {

@@ -107,10 +107,11 @@ impl Keyspace<'_> {
         self.put_altered(key, collection, expires);
     }
 
-    /// A number that nobody can foresee, and another one after each change and each counted lookup.
-    pub fn seed(&self, salt: u64) -> u64 {
+    /// A number that nobody can foresee, and another after each call, change and counted lookup.
+    pub fn seed(&mut self, salt: u64) -> u64 {
+        self.seeds = self.seeds.wrapping_add(1);
         let hits = self.lookups.as_ref().map_or(0, |lookups| lookups.hits);
-        let words = [self.now.0, self.version.packed(), hits, salt];
+        let words = [self.now.0, self.version.packed(), hits, self.seeds.into(), salt];
         self.hasher.hash(words.map(u64::to_le_bytes).as_flattened())
     }
 

@@ -1,6 +1,7 @@
 //! Replies, written where they are sent from.
 
 use piccolo_schema::time::UnixMillis;
+use piccolo_script::Shortest;
 
 use crate::long::Long;
 
@@ -10,11 +11,18 @@ const HEADER_BYTES_MAX: usize = 23;
 /// Bytes of a reply of one slot at most: what all clients together may always have.
 pub const REPLY_BYTES_MAX: usize = 512 << 20;
 
+/// Bytes that [`Reply::double`] writes at most.
+pub const DOUBLE_BYTES_MAX: usize = bulk_bytes(Shortest::BYTES_MAX);
+
 /// Writes one reply in the version of the protocol that the connection speaks.
 #[derive(Debug)]
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     resp3: bool,
+    /// What its reader takes.
+    bytes_max: u32,
+    /// Of the replies that travel with it.
+    bytes_before: u32,
     pieces: Option<&'a mut Vec<Piece>>,
 }
 
@@ -31,7 +39,7 @@ impl<'a> Reply<'a> {
     /// A writer that appends to `out`.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, resp3: bool) -> Self {
-        Self { out, resp3, pieces: None }
+        Self { out, resp3, bytes_max: u32::MAX, bytes_before: 0, pieces: None }
     }
 
     /// Has long values put into `pieces`, not copied.
@@ -39,6 +47,23 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn with_pieces(self, pieces: &'a mut Vec<Piece>) -> Self {
         Self { pieces: Some(pieces), ..self }
+    }
+
+    /// Has no more [room](Self::room) than this.
+    #[must_use]
+    pub fn within(self, bytes_max: usize) -> Self {
+        Self { bytes_max: bytes_max.try_into().unwrap_or(u32::MAX), ..self }
+    }
+
+    /// Shares its [room](Self::room) with so many bytes of other replies, as in a transaction.
+    #[must_use]
+    pub fn behind(self, bytes: usize) -> Self {
+        Self { bytes_before: bytes.try_into().unwrap_or(u32::MAX), ..self }
+    }
+
+    /// What this reply may take of `bytes_max`. It is for who writes much to ask.
+    pub fn room(&self, bytes_max: usize) -> usize {
+        bytes_max.min(self.bytes_max as usize).saturating_sub(self.bytes_before as usize)
     }
 
     /// Whether the connection speaks version 3.
@@ -92,6 +117,15 @@ impl<'a> Reply<'a> {
         self.end();
     }
 
+    /// Bytes, or no value.
+    #[inline]
+    pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
+        match bytes {
+            Some(bytes) => self.bulk(bytes),
+            None => self.null(),
+        }
+    }
+
     /// Bytes that others hold, too.
     pub fn shared(&mut self, value: &Long) {
         let Some(pieces) = &mut self.pieces else { return self.bulk(value) };
@@ -118,6 +152,12 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn integer(&mut self, value: i64) {
         self.header(b':', value);
+    }
+
+    /// An integer that counts something.
+    #[inline]
+    pub fn count(&mut self, count: usize) {
+        self.integer(count as i64);
     }
 
     /// The start of an array of `items` values, which must follow.
@@ -150,18 +190,25 @@ impl<'a> Reply<'a> {
 
     /// A number with a fraction; its text in version 2.
     pub fn double(&mut self, value: f64) {
-        let text = match value {
-            f64::INFINITY => "inf".to_owned(),
-            f64::NEG_INFINITY => "-inf".to_owned(),
-            _ if value.is_nan() => "nan".to_owned(),
-            _ => value.to_string(),
-        };
         if self.resp3 {
             self.out.push(b',');
-            self.out.extend_from_slice(text.as_bytes());
+            self.out.extend_from_slice(&Shortest::of(value));
             self.end();
         } else {
-            self.bulk(text.as_bytes());
+            self.double_as_text(value);
+        }
+    }
+
+    /// The text of a number with a fraction, in both versions.
+    pub fn double_as_text(&mut self, value: f64) {
+        self.bulk(&Shortest::of(value));
+    }
+
+    /// A number with a fraction, or no value.
+    pub fn double_or_null(&mut self, value: Option<f64>) {
+        match value {
+            Some(value) => self.double(value),
+            None => self.null(),
         }
     }
 
@@ -220,6 +267,12 @@ impl<'a> Reply<'a> {
     fn end(&mut self) {
         self.out.extend_from_slice(b"\r\n");
     }
+}
+
+/// Bytes that [`Reply::bulk`] writes for so many.
+#[inline]
+pub const fn bulk_bytes(bytes: usize) -> usize {
+    "$0\r\n\r\n".len() + (bytes | 1).ilog10() as usize + bytes
 }
 
 /// A reply with its pieces in their places.

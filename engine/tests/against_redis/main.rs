@@ -2,10 +2,14 @@
 //! same, in both versions of the protocol. Fails if there is no redis-server: the texts and odd
 //! cases of Redis are the contract, and nothing else can tell whether it is kept.
 
+mod collections;
 mod draw;
+mod grammar;
 mod ours;
 mod redis;
 mod scripts;
+mod told;
+mod unlike;
 
 use draw::{Random, VALUES, draw};
 use ours::{Node, Slot};
@@ -42,7 +46,7 @@ fn same(words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
             (Some(ours @ 1..), Some(theirs @ 1..)) => (ours - theirs).abs() < DRIFT_MILLIS_MAX,
             _ => false,
         },
-        _ => false,
+        _ => collections::same(words, ours, theirs),
     }
 }
 
@@ -310,8 +314,9 @@ fn command_info_is_that_of_redis() {
     for command in every.flat_map(|command| std::iter::once(command).chain(command.subcommands())) {
         let words = words(["COMMAND", "INFO", command.name]);
         let (ours, theirs) = (slot.ask(&words), connection.ask(&words));
-        // What came after 7.0 is not known to every redis-server 7. GETKEYS took more arguments.
-        let later = command.since > "7.0.0" || command.name == "command|getkeys";
+        // What came after 7.0 is not known to every redis-server 7. Some take other arguments since.
+        let later = command.since > "7.0.0"
+            || ["command|getkeys", "zrank", "zrevrank"].contains(&command.name);
         if !later {
             // Redis 7.0 has clients cut MSETNX, which is atomic no more then; later ones do not.
             let fields = if command.name == "msetnx" { 7 } else { 8 };

@@ -30,10 +30,9 @@ impl Redis {
             .expect("redis-server 7 is installed (Debian: apt-get install redis-server)");
         let mut redis = Self { process, folder };
         let output = redis.process.stdout.take().expect("its output is piped");
-        let ready = BufReader::new(output)
-            .lines()
-            .map_while(Result::ok)
-            .any(|line| line.contains("accept connections at"));
+        let ready = BufReader::new(output).lines().map_while(Result::ok).any(|line| {
+            line.contains("accept connections at") || line.contains("connections unix")
+        });
         assert!(ready, "redis-server ended before it was ready");
         redis
     }

@@ -1,14 +1,14 @@
 //! Random scripts, values for their libraries, and commands in several databases.
 
 use crate::draw::{Random, draw};
+use crate::grammar::Grammar;
 use crate::ours::Node;
 use crate::redis::{Redis, words};
 use crate::{Words, compare_all, seeds};
 
 const COMMANDS_PER_SEED: usize = 150;
 
-/// Each rule is a name and its forms, in which `<name>` stands for any form of that rule. The first
-/// three forms of each lead to an end.
+/// Only what is `exact` is written alike by Redis 7.0, with 17 digits, and by 7.2.
 const GRAMMAR: &str = r#"
 whole: 0 | 1 | (-1) | 7 | 31 | (-32) | (-33) | 127 | 128 | (-129) | 255 | 256 | 65535 | 65536
     | (-32769) | 2^31 | (-2^31-1) | 2^32 | 1e13
@@ -17,6 +17,7 @@ number: <whole> | 0.5 | 0.1 | (-2.75) | 1e-7 | 2^53 | 1e15 | 1e17 | 1e100 | (1/3
     | (<whole> + <number>)
     | (<number> * 3) | (<whole> % 7) | math.floor(<number>) | math.max(<number>, <number>) | #<text>
     | bit.<bitwise>(<whole>, <whole>) | bit.<unary>(<whole>) | math.random(100) | math.random()
+exact: <whole> | 0.5 | (-2.75) | 2^53 | 1e15 | (<whole> + 0.25) | #<text>
 bitwise: band | bor | bxor | lshift | rshift | arshift | rol | ror
 unary: bnot | tobit | bswap
 text: 'a' | ARGV[1] | '' | '12' | 'a b/c' | '\0\1\127\200"\\\n\t' | KEYS[1] | (<text> .. <text>)
@@ -30,7 +31,7 @@ item: <text> | <number> | true | <table>
 table: {} | {1, 2, 3} | ARGV | {<value>} | {<value>, <value>, <value>} | {a = <value>}
     | {[<small>] = <item>} | {<item>, x = <item>} | {id = <item>, name = <item>, at = <item>}
     | {string.byte(string.rep('z', 20), 1, -1)} | {['k' .. 1] = 1, count = 2, ttl = 3, z = 4, q = 5}
-tagged: {ok = 'FINE'} | {err = 'MY fault'} | {double = <number>} | {map = {k = <value>}}
+tagged: {ok = 'FINE'} | {err = 'MY fault'} | {double = <exact>} | {map = {k = <value>}}
     | {set = {k = true}} | {big_number = '123'}
     | {verbatim_string = {format = 'md', string = <text>}}
     | redis.error_reply('oops') | redis.error_reply('-MY own') | redis.status_reply(<value>)
@@ -41,7 +42,7 @@ broken: nul | - | "\ud83d" | "\x" | "open | [<json>,] | {<json>} | {"k" <json>} 
     | ]
 byte: 1 | 129 | 146 | 161 | 192 | 193 | 195 | 204 | 205 | 208 | 209 | 217 | 220 | 222 | 255 | 0
 field: b | B | h | H | i | I | i3 | I2 | l | L | d | f | xb | >h | >i | !4i | !d | q
-word: <text> | <number> | 1 | 5 | <value>
+word: <text> | <exact> | 1 | 5 | <text> | <exact> | true | nil | <table>
 command: 'get', KEYS[1] | 'set', KEYS[1], <word> | 'incr', KEYS[2] | 'incrby', KEYS[2], <word>
     | 'mget', unpack(KEYS) | 'del', KEYS[1] | 'append', KEYS[1], <word> | 'exists', KEYS[1], KEYS[2]
     | 'set', KEYS[2], <whole>, 'nx' | 'rename', KEYS[1], KEYS[2] | 'type', '{t}other' | 'ping'
@@ -65,30 +66,6 @@ fault: error('bad') | error({err = 'MY fault'}) | local y = nosuch | global = 1 
     | assert(false, 'no') | redis.call() | redis.setresp(4) | bit.band('x') | redis.log(9, 'x')
 script: math.randomseed(<small>) <step>;~<step>;~local r = <result> return r
 "#;
-
-/// The forms of each rule.
-fn rules() -> Vec<(String, Vec<String>)> {
-    let rule = |line: &str| {
-        let (name, forms) = line.split_once(": ")?;
-        Some((name.to_owned(), forms.split(" | ").map(|form| form.replace('~', "\n")).collect()))
-    };
-    GRAMMAR.replace("\n    |", " |").lines().filter_map(rule).collect()
-}
-
-fn expand(
-    rules: &[(String, Vec<String>)],
-    name: &str,
-    depth: usize,
-    random: &mut Random,
-) -> String {
-    let (_, forms) = rules.iter().find(|(known, _)| known == name).expect("a rule");
-    let mut pieces = forms[random.below(if depth > 6 { 3 } else { forms.len() })].split('<');
-    let mut text = pieces.next().unwrap_or_default().to_owned();
-    for (inner, rest) in pieces.filter_map(|piece| piece.split_once('>')) {
-        text += &(expand(rules, inner, depth + 1, random) + rest);
-    }
-    text
-}
 
 /// Has both answer what `next` draws, in a database of ours that is spread or whole.
 fn play(name: &str, mut next: impl FnMut(&mut Random, bool) -> Words) {
@@ -114,12 +91,12 @@ fn play(name: &str, mut next: impl FnMut(&mut Random, bool) -> Words) {
 
 #[test]
 fn random_scripts_give_the_replies_of_redis() {
-    let rules = rules();
+    let grammar = Grammar::new(GRAMMAR);
     play("scripts", |random, is_whole| {
         let name = random.pick(&["EVAL", "EVAL", "EVAL", "EVAL_RO"]);
         let second = if is_whole { "c" } else { "{t}b" };
         let word = random.pick(&["one", "two", "3"]);
-        words([name, &expand(&rules, "script", 0, random), "2", "{t}a", second, word, "2"])
+        words([name, &grammar.draw("script", random), "2", "{t}a", second, word, "2"])
     });
 }
 

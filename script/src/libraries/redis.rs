@@ -4,9 +4,9 @@ use log::Level;
 
 use super::arguments::{Results, integer, result, text};
 use crate::luau::{Stack, Value};
-use crate::number::general;
 use crate::reply::{push_reply, push_tagged};
 use crate::run::{Raise, Run, STARVED};
+use crate::shortest::Shortest;
 
 /// Lines that one run writes to the log at most, and bytes of each.
 const LOG_LINES_MAX: usize = 100;
@@ -51,9 +51,8 @@ fn spell_out(stack: &mut Stack) -> Result<usize, Raise> {
     for place in 1..=stack.top() {
         match stack.at(place) {
             Value::Text(word) => bytes += word.len(),
-            Value::Number(number) => {
-                stack.replace(place, Value::Text(general(number, 17).as_bytes()));
-            }
+            // The sum makes 0 of -0, which no command takes for an integer.
+            Value::Number(number) => stack.replace(place, Value::Text(&Shortest::of(number + 0.0))),
             _ => return Err(Raise::Reply(OTHER)),
         }
     }

@@ -40,14 +40,14 @@ fn redis_cli_shows_refusals_as_redis_does() {
     let cluster = Cluster::start("redis-cli-refusals", 1, &[]);
     let node = &cluster.nodes[0];
     let cli = |args: &[&str]| cli(node, "-2", args);
-    assert!(cli(&["LPUSH", "list", "x"]).starts_with("ERR unknown command"));
+    assert!(cli(&["PFADD", "counter", "x"]).starts_with("ERR unknown command"));
     assert!(cli(&["GET"]).starts_with("ERR wrong number of arguments for 'get' command"));
     assert_eq!(cli(&["SET", "k", "v"]), "OK");
     assert_eq!(cli(&["INCR", "k"]), "ERR value is not an integer or out of range");
     assert_eq!(cli(&["SELECT", "32"]), "ERR DB index is out of range");
     // With -e, redis-cli ends with a failure on any error reply.
     let mut command = tool("redis-cli", node.client);
-    let status = command.args(["-e", "LPUSH", "list", "x"]).status().unwrap();
+    let status = command.args(["-e", "PFADD", "counter", "x"]).status().unwrap();
     assert!(!status.success());
 }
 
@@ -78,7 +78,7 @@ fn redis_rs_works() {
         let mut keys: Vec<String> = next.scan().unwrap().map(|key| key.unwrap()).collect();
         keys.sort();
         assert_eq!(keys, ["count", "key", "x", "y", "z", "{tag}one", "{tag}two"]);
-        let refusal = one.lpush::<_, _, i64>("list", 1).unwrap_err();
+        let refusal = one.pfadd::<_, _, i64>("counter", 1).unwrap_err();
         assert!(refusal.to_string().contains("unknown command"), "{refusal}");
         assert_eq!(one.del::<_, i64>(&["x", "y", "z", "none"]).unwrap(), 3);
     }

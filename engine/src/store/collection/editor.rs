@@ -39,6 +39,11 @@ impl<'a> Editor<'a> {
         self.has_changed
     }
 
+    /// Has the key get a new version, though its elements may stay as they are.
+    pub fn touch(&mut self) {
+        self.has_changed = true;
+    }
+
     /// Gives a field of a hash a value, which is a change even if it had that. Returns whether the
     /// field is new.
     pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {

@@ -106,7 +106,7 @@ impl<'a> Run<'a> {
     }
 
     /// From the last to the first.
-    pub(super) fn backwards(self) -> impl Iterator<Item = Element<'a>> {
+    pub(super) fn backwards(self) -> impl Iterator<Item = Element<'a>> + Clone {
         self.collect::<Vec<_>>().into_iter().rev()
     }
 

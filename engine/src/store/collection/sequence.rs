@@ -111,7 +111,7 @@ impl Sequence {
     pub(super) fn behind(
         &self,
         Spot { block, page, mut offset }: Spot,
-    ) -> impl Iterator<Item = Element<'_>> {
+    ) -> impl Iterator<Item = Element<'_>> + Clone {
         let pages = self.blocks[block..].iter().flat_map(|block| &block.pages).skip(page);
         pages.flat_map(move |page| Run(&page.packed[std::mem::take(&mut offset)..]))
     }
@@ -120,7 +120,7 @@ impl Sequence {
     pub(super) fn before(
         &self,
         Spot { block, page, offset }: Spot,
-    ) -> impl Iterator<Item = Element<'_>> {
+    ) -> impl Iterator<Item = Element<'_>> + Clone {
         let pages = self.blocks.get(block).map_or(&[][..], |block| &block.pages);
         let earlier =
             self.blocks[..block].iter().flat_map(|block| &block.pages).chain(&pages[..page]);

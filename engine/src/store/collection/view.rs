@@ -100,12 +100,12 @@ impl<'a> Collection<'a> {
     }
 
     /// All elements.
-    pub fn iter(self) -> impl Iterator<Item = Element<'a>> {
+    pub fn iter(self) -> impl Iterator<Item = Element<'a>> + Clone {
         self.range(0..self.len)
     }
 
     /// The elements of these indices, as far as there are any.
-    pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> {
+    pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
         let sequence = self.large.map(Large::indexed);
         let mut large = sequence.map(|sequence| sequence.behind(sequence.spot(indices.start)));
         let mut small = Run(self.packed).skip(indices.start);
@@ -113,7 +113,7 @@ impl<'a> Collection<'a> {
     }
 
     /// The same, from the last to the first.
-    pub fn range_back(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> {
+    pub fn range_back(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
         let end = indices.end.min(self.len);
         let large =
             self.large.map(Large::indexed).map(|sequence| sequence.before(sequence.spot(end)));

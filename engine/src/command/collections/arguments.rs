@@ -1,0 +1,104 @@
+//! Counts, indices and ends, as commands state them.
+
+use std::ops::Range;
+
+use crate::command::bad_argument::{BadArgument, integer};
+use crate::resp::Args;
+
+/// Where a list or a sorted set is read from, or changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::command) enum End {
+    /// Index 0: the left of a list, the lowest score.
+    Head,
+    Tail,
+}
+
+impl End {
+    /// `LEFT | RIGHT`
+    pub(in crate::command) fn of_list(word: &[u8]) -> Result<Self, BadArgument> {
+        one_of(word, [("left", Self::Head), ("right", Self::Tail)])
+    }
+
+    /// At most `count` of `all`, behind the `skipped` ones that are nearest to this end.
+    pub(super) fn part(self, all: Range<usize>, skipped: usize, count: usize) -> Range<usize> {
+        let near = skipped.min(all.len());
+        let far = near.saturating_add(count).min(all.len());
+        match self {
+            Self::Head => all.start + near..all.start + far,
+            Self::Tail => all.end - far..all.end - near,
+        }
+    }
+
+    /// The index of what is so many steps from this end of `len` elements, and the other way round.
+    pub(super) fn index(self, steps: usize, len: usize) -> usize {
+        self.part(0..len, steps, 1).start
+    }
+}
+
+/// The first and the last of some elements; negative ones count from the tail.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Indices(i64, i64);
+
+impl Indices {
+    pub(super) fn parse(first: &[u8], last: &[u8]) -> Result<Self, BadArgument> {
+        Ok(Self(integer(first)?, integer(last)?))
+    }
+
+    /// Those that there are among `len` elements.
+    pub(super) fn among(self, len: usize) -> Range<usize> {
+        let start = from_head(self.0, len).clamp(0, len as i64);
+        let end = from_head(self.1, len).saturating_add(1).clamp(start, len as i64);
+        start as usize..end as usize
+    }
+}
+
+/// The one of `len` elements that `word` means, if there is such a one.
+pub(super) fn index(word: &[u8], len: usize) -> Result<Option<usize>, BadArgument> {
+    Ok(usize::try_from(from_head(integer(word)?, len)).ok().filter(|index| *index < len))
+}
+
+fn from_head(index: i64, len: usize) -> i64 {
+    if index < 0 { index + len as i64 } else { index }
+}
+
+/// An integer that is not negative.
+pub(in crate::command) fn natural(word: &[u8]) -> Option<usize> {
+    usize::try_from(integer(word).ok()?).ok()
+}
+
+/// An integer whose sign has a meaning of its own, so that it must have an opposite.
+pub(super) fn signed(word: &[u8]) -> Result<i64, BadArgument> {
+    Some(integer(word)?).filter(|number| *number != i64::MIN).ok_or(BadArgument::NoOpposite)
+}
+
+/// `key [count]`
+pub(super) fn optional_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
+    match args.len() {
+        2 => Ok(None),
+        3 => natural(args.get(2)).map(Some).ok_or(BadArgument::Count),
+        _ => Err(BadArgument::Syntax),
+    }
+}
+
+/// Whether the command has more than `len` arguments: then just one, which is `option`.
+pub(super) fn ends_with(args: &Args<'_>, len: usize, option: &str) -> Result<bool, BadArgument> {
+    match args.len() - len {
+        0 => Ok(false),
+        1 if is(args.get(len), option) => Ok(true),
+        _ => Err(BadArgument::Syntax),
+    }
+}
+
+/// Whether `word` is this keyword, in capitals or not.
+pub(in crate::command) fn is(word: &[u8], keyword: &str) -> bool {
+    word.eq_ignore_ascii_case(keyword.as_bytes())
+}
+
+/// What stands beside the keyword that `word` is.
+pub(in crate::command) fn one_of<T, const N: usize>(
+    word: &[u8],
+    meanings: [(&str, T); N],
+) -> Result<T, BadArgument> {
+    let found = meanings.into_iter().find(|(keyword, _)| is(word, keyword));
+    found.map(|(_, meaning)| meaning).ok_or(BadArgument::Syntax)
+}

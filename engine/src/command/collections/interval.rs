@@ -1,0 +1,100 @@
+//! The members of a sorted set between two ranks, two scores or two names.
+
+use std::ops::Range;
+
+use super::arguments::Indices;
+use super::score;
+use crate::command::bad_argument::BadArgument;
+use crate::store::collection::Collection;
+
+/// What the ends of an interval are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum By {
+    Rank,
+    Score,
+    /// Makes sense if all members have one score.
+    Name,
+}
+
+/// A lower and an upper end.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Interval<'a> {
+    Ranks(Indices),
+    Between(Cut<'a>, Cut<'a>),
+}
+
+/// A place between two members.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cut<'a> {
+    BelowAll,
+    Score(f64, Side),
+    Name(&'a [u8], Side),
+    AboveAll,
+}
+
+/// Where a cut lies, seen from the members that have just its score or name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Side {
+    Below,
+    Above,
+}
+
+impl<'a> Interval<'a> {
+    pub(super) fn parse(by: By, min: &'a [u8], max: &'a [u8]) -> Result<Self, BadArgument> {
+        let cut = match by {
+            By::Rank => return Indices::parse(min, max).map(Self::Ranks),
+            By::Score => Cut::of_score,
+            By::Name => Cut::of_name,
+        };
+        Ok(Self::Between(cut(min, Side::Below)?, cut(max, Side::Above)?))
+    }
+
+    pub(super) fn ranks(self, set: Collection<'_>) -> Range<usize> {
+        match self {
+            Self::Ranks(indices) => indices.among(set.len()),
+            Self::Between(min, max) => {
+                let start = min.members_below(set);
+                start..max.members_below(set).max(start)
+            }
+        }
+    }
+}
+
+impl<'a> Cut<'a> {
+    /// `score | (score`
+    fn of_score(word: &'a [u8], including: Side) -> Result<Self, BadArgument> {
+        let (text, side) = match word {
+            [b'(', text @ ..] => (text, including.opposite()),
+            text => (text, including),
+        };
+        Ok(Self::Score(score::leniently(text).ok_or(BadArgument::ScoreRange)?, side))
+    }
+
+    /// `- | + | [name | (name`
+    fn of_name(word: &'a [u8], including: Side) -> Result<Self, BadArgument> {
+        match word {
+            b"-" => Ok(Self::BelowAll),
+            b"+" => Ok(Self::AboveAll),
+            [b'[', name @ ..] => Ok(Self::Name(name, including)),
+            [b'(', name @ ..] => Ok(Self::Name(name, including.opposite())),
+            _ => Err(BadArgument::NameRange),
+        }
+    }
+
+    fn members_below(self, set: Collection<'_>) -> usize {
+        match self {
+            Self::BelowAll => 0,
+            Self::Score(score, Side::Below) => set.partition_point(|it| it.score() < score),
+            Self::Score(score, Side::Above) => set.partition_point(|it| it.score() <= score),
+            Self::Name(name, Side::Below) => set.partition_point(|it| it.name < name),
+            Self::Name(name, Side::Above) => set.partition_point(|it| it.name <= name),
+            Self::AboveAll => set.len(),
+        }
+    }
+}
+
+impl Side {
+    fn opposite(self) -> Self {
+        if self == Self::Below { Self::Above } else { Self::Below }
+    }
+}

@@ -1,0 +1,165 @@
+//! Replies of many elements. Each is measured before it is written, so that one that is too long
+//! costs no memory and little time.
+
+use std::ops::Range;
+
+use piccolo_schema::limits::COMMAND_BYTES_MAX;
+
+use super::arguments::End;
+use super::call::Outcome;
+use crate::command::bad_argument::BadArgument;
+use crate::resp::reply::{DOUBLE_BYTES_MAX, REPLY_BYTES_MAX, Reply, bulk_bytes};
+use crate::store::collection::{Collection, Element};
+
+/// Bytes of a reply whose elements are gone afterwards: the longest element fits, and the reply
+/// fits a frame between nodes, where a longer one would be lost.
+const POPPED_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+
+/// How elements are replied.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::command) struct Form {
+    frame: Frame,
+    parts: Parts,
+    is_popped: bool,
+}
+
+/// What surrounds the parts of elements.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Frame {
+    Array,
+    Set,
+    Map,
+    /// One array with both parts of each.
+    Flat,
+    /// An array of arrays.
+    Pairs,
+    /// Flat in version 2 of the protocol.
+    PairsInResp3,
+}
+
+/// What is told of an element.
+#[derive(Clone, Copy, Debug)]
+enum Parts {
+    Name,
+    Value,
+    NameAndValue,
+    NameAndScore,
+    NameAndScoreText,
+}
+
+impl Form {
+    pub(in crate::command) const NAMES: Self = Self::new(Frame::Array, Parts::Name);
+    pub(in crate::command) const SET: Self = Self::new(Frame::Set, Parts::Name);
+    pub(in crate::command) const SCORED: Self = Self::new(Frame::PairsInResp3, Parts::NameAndScore);
+    pub(in crate::command) const SCORED_PAIRS: Self = Self::new(Frame::Pairs, Parts::NameAndScore);
+    pub(super) const SCORED_FLAT: Self = Self::new(Frame::Flat, Parts::NameAndScore);
+    pub(super) const SCORED_AS_TEXT: Self = Self::new(Frame::Flat, Parts::NameAndScoreText);
+    pub(super) const VALUES: Self = Self::new(Frame::Array, Parts::Value);
+    pub(super) const MAP: Self = Self::new(Frame::Map, Parts::NameAndValue);
+    pub(super) const FIELDS: Self = Self::new(Frame::PairsInResp3, Parts::NameAndValue);
+    pub(super) const FIELDS_FLAT: Self = Self::new(Frame::Flat, Parts::NameAndValue);
+
+    const fn new(frame: Frame, parts: Parts) -> Self {
+        Self { frame, parts, is_popped: false }
+    }
+
+    /// This form for elements that are about to be removed.
+    pub(super) fn popped(self) -> Self {
+        Self { is_popped: true, ..self }
+    }
+
+    /// Replies the elements at these indices, beginning with the one nearest to `from`.
+    pub(super) fn write_range(
+        self,
+        collection: Collection<'_>,
+        indices: Range<usize>,
+        from: End,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        match from {
+            End::Head => self.write(collection.range(indices), reply),
+            End::Tail => self.write(collection.range_back(indices), reply),
+        }
+    }
+
+    /// Replies these elements, or nothing if they are too long.
+    pub(in crate::command) fn write<'e>(
+        self,
+        elements: impl Iterator<Item = Element<'e>> + Clone,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let lengths = elements.clone().map(|element| self.parts.bytes(element));
+        let count = if self.is_popped {
+            count_within(reply.room(POPPED_BYTES_MAX), lengths, BadArgument::PopTooLong)?
+        } else {
+            count_fitting(lengths, reply)?
+        };
+        let in_pairs =
+            self.frame == Frame::Pairs || self.frame == Frame::PairsInResp3 && reply.resp3();
+        match self.frame {
+            Frame::Set => reply.set(count),
+            Frame::Map => reply.map(count),
+            Frame::Flat | Frame::PairsInResp3 if !in_pairs => reply.array(2 * count),
+            _ => reply.array(count),
+        }
+        for element in elements {
+            if in_pairs {
+                reply.array(2);
+            }
+            self.parts.write(element, reply);
+        }
+        Ok(())
+    }
+}
+
+impl Parts {
+    /// No less than is written for it.
+    fn bytes(self, element: Element<'_>) -> usize {
+        const PAIR: usize = "*2\r\n".len();
+        let (name, value) = (bulk_bytes(element.name.len()), bulk_bytes(element.value.len()));
+        match self {
+            Self::Name => name,
+            Self::Value => value,
+            Self::NameAndValue => PAIR + name + value,
+            Self::NameAndScore | Self::NameAndScoreText => PAIR + name + DOUBLE_BYTES_MAX,
+        }
+    }
+
+    fn write(self, element: Element<'_>, reply: &mut Reply<'_>) {
+        if !matches!(self, Self::Value) {
+            reply.bulk(element.name);
+        }
+        match self {
+            Self::Name => {}
+            Self::Value | Self::NameAndValue => reply.bulk(element.value),
+            Self::NameAndScore => reply.double(element.score()),
+            Self::NameAndScoreText => reply.double_as_text(element.score()),
+        }
+    }
+}
+
+/// How many items of these lengths there are, if `reply` has room for all.
+pub(in crate::command) fn count_fitting(
+    lengths: impl Iterator<Item = usize>,
+    reply: &Reply<'_>,
+) -> Result<usize, BadArgument> {
+    count_within(reply.room(REPLY_BYTES_MAX), lengths, BadArgument::ReplyTooLong)
+}
+
+fn count_within(
+    room: usize,
+    mut lengths: impl Iterator<Item = usize>,
+    refusal: fn(usize) -> BadArgument,
+) -> Result<usize, BadArgument> {
+    let fit = |(count, left): (usize, usize), bytes| Some((count + 1, left.checked_sub(bytes)?));
+    lengths.try_fold((0, room), fit).map(|(count, _)| count).ok_or_else(|| refusal(room))
+}
+
+/// Replies one element that is about to be removed, unless the replies before it in a transaction
+/// have left no room.
+pub(super) fn write_popped(name: &[u8], reply: &mut Reply<'_>) -> Outcome {
+    let length = std::iter::once(bulk_bytes(name.len()));
+    count_within(reply.room(POPPED_BYTES_MAX), length, BadArgument::PopTooLong)?;
+    reply.bulk(name);
+    Ok(())
+}

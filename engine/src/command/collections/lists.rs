@@ -1,0 +1,148 @@
+//! Lists: elements in the order in which they were put.
+
+use super::alike::len;
+use super::arguments::End::{self, Head, Tail};
+use super::arguments::{Indices, index, optional_count};
+use super::call::{Call, Outcome, slot};
+use super::listing::Form;
+use super::pop;
+use super::search::{linsert, lpos, lrem};
+use crate::command::bad_argument::BadArgument;
+use crate::command::key_at;
+use crate::command::row::commands;
+use crate::command::spec::Command;
+use crate::store::collection::Editor;
+use crate::store::collection::Kind::List;
+
+pub(in crate::command) const ROWS: &[Command] = commands! {
+    "lpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Head),
+        "Put elements at the head of a list";
+    "rpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Tail),
+        "Put elements at the tail of a list";
+    "lpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_there, Head),
+        "Put elements at the head of a list that exists";
+    "rpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_there, Tail),
+        "Put elements at the tail of a list that exists";
+    "lpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(take, Head, "lpop"),
+        "Take elements from the head of a list";
+    "rpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(take, Tail, "rpop"),
+        "Take elements from the tail of a list";
+    "llen" 2 [READONLY FAST] (1 1 1) List "1.0.0" slot!(len, List),
+        "Count the elements of a list";
+    "lindex" 3 [READONLY] (1 1 1) List "1.0.0" slot!(lindex),
+        "Get the element at an index";
+    "lrange" 4 [READONLY] (1 1 1) List "1.0.0" slot!(lrange),
+        "Get the elements between two indices";
+    "lpos" -3 [READONLY] (1 1 1) List "6.0.6" slot!(lpos),
+        "Find the indices of an element";
+    "lset" 4 [WRITE DENYOOM] (1 1 1) List "1.0.0" slot!(lset),
+        "Replace the element at an index";
+    "linsert" 5 [WRITE DENYOOM] (1 1 1) List "2.2.0" slot!(linsert),
+        "Put an element before or behind another";
+    "lrem" 4 [WRITE] (1 1 1) List "1.0.0" slot!(lrem),
+        "Remove elements that equal a given one";
+    "ltrim" 4 [WRITE] (1 1 1) List "1.0.0" slot!(ltrim),
+        "Keep only the elements between two indices";
+    "lmove" 5 [WRITE DENYOOM] (1 2 1) List "6.2.0" slot!(lmove),
+        "Move an element from an end of one list to an end of another";
+    "rpoplpush" 3 [WRITE DENYOOM] (1 2 1) List "1.2.0" slot!(carry, Tail, Head),
+        "Move an element from the tail of one list to the head of another";
+};
+
+fn push(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+    let len = call.keyspace.alter(call.key, List, |list| {
+        call.args.iter().skip(2).for_each(|element| put(list, end, element));
+        list.read().len()
+    })?;
+    call.reply.count(len);
+    Ok(())
+}
+
+fn push_if_there(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+    if call.keyspace.collection(call.key, List)?.is_empty() {
+        call.reply.count(0);
+        return Ok(());
+    }
+    push(call, end)
+}
+
+fn put(list: &mut Editor<'_>, end: End, element: &[u8]) {
+    list.insert(if end == Head { 0 } else { list.read().len() }, element);
+}
+
+/// `key [count]`
+fn take(call: &mut Call<'_, '_, '_>, end: End, command: &'static str) -> Outcome {
+    if call.args.len() > 3 {
+        return Err(BadArgument::Arity(command));
+    }
+    let count = optional_count(call.args)?;
+    call.keyspace.alter(call.key, List, |list| match count {
+        Some(_) if list.read().is_empty() => {
+            call.reply.null_array();
+            Ok(())
+        }
+        Some(count) => pop::several(list, end, count, Form::NAMES, call.reply),
+        None => pop::one(list, end, call.reply),
+    })?
+}
+
+fn lindex(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let list = call.keyspace.collection(call.key, List)?;
+    // Redis reads the index only if there is a key.
+    let index = if list.is_empty() { None } else { index(call.args.get(2), list.len())? };
+    call.reply.bulk_or_null(index.and_then(|index| list.at(index)).map(|element| element.name));
+    Ok(())
+}
+
+fn lrange(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let indices = Indices::parse(call.args.get(2), call.args.get(3))?;
+    let list = call.keyspace.collection(call.key, List)?;
+    Form::NAMES.write(list.range(indices.among(list.len())), call.reply)
+}
+
+fn lset(call: &mut Call<'_, '_, '_>) -> Outcome {
+    call.keyspace.alter(call.key, List, |list| {
+        if list.read().is_empty() {
+            return Err(BadArgument::NoSuchKey);
+        }
+        let index = index(call.args.get(2), list.read().len())?.ok_or(BadArgument::Index)?;
+        list.replace(index, call.args.get(3));
+        call.reply.ok();
+        Ok(())
+    })?
+}
+
+fn ltrim(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let indices = Indices::parse(call.args.get(2), call.args.get(3))?;
+    call.keyspace.alter(call.key, List, |list| {
+        let len = list.read().len();
+        let kept = indices.among(len);
+        // For WATCH it is a change in Redis even if all are kept.
+        list.touch();
+        list.cut(kept.end..len);
+        list.cut(0..kept.start);
+    })?;
+    call.reply.ok();
+    Ok(())
+}
+
+/// `source destination LEFT | RIGHT LEFT | RIGHT`
+fn lmove(call: &mut Call<'_, '_, '_>) -> Outcome {
+    carry(call, End::of_list(call.args.get(3))?, End::of_list(call.args.get(4))?)
+}
+
+/// Puts before it takes: a destination that refuses leaves all as it was, and a list that is both
+/// is never empty, and so keeps its expiry.
+fn carry(call: &mut Call<'_, '_, '_>, from: End, to: End) -> Outcome {
+    let destination = key_at(call.args, call.keyspace, 2);
+    let source = call.keyspace.collection(call.key, List)?;
+    let element = source.at(from.index(0, source.len())).map(|element| element.name.to_vec());
+    if let Some(element) = &element {
+        call.keyspace.alter(destination, List, |list| put(list, to, element))?;
+        call.keyspace.alter(call.key, List, |list| {
+            list.cut(from.part(0..list.read().len(), 0, 1));
+        })?;
+    }
+    call.reply.bulk_or_null(element.as_deref());
+    Ok(())
+}

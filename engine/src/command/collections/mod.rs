@@ -1,0 +1,20 @@
+//! The commands of hashes, lists, sets and sorted sets: a file for each type, with its rows at the
+//! head, and a file for each thing that several types do alike.
+
+pub(super) mod arguments;
+pub(super) mod call;
+pub(super) mod hashes;
+pub(super) mod listing;
+pub(super) mod lists;
+pub(super) mod pop;
+pub(super) mod score;
+pub(super) mod selection;
+pub(super) mod sets;
+pub(super) mod sorted_sets;
+
+mod alike;
+mod interval;
+mod random;
+mod scan;
+mod scoring;
+mod search;

@@ -1,0 +1,43 @@
+//! Scores as Redis reads them, which is with `strtod` of C.
+
+use crate::command::long_double::LongDouble;
+use crate::resp::number::parse_i64;
+
+/// The score that `text` spells, without spaces, and neither too large nor too small for a double.
+pub(in crate::command) fn parse(text: &[u8]) -> Option<f64> {
+    if let Some(integer) = parse_i64(text) {
+        return Some(integer as f64);
+    }
+    nearest(text).filter(|score| score.is_finite() && *score != 0.0 || is_zero_or_infinity(text))
+}
+
+/// Whether a number is spelled as one of these, not rounded to it.
+fn is_zero_or_infinity(text: &[u8]) -> bool {
+    let is_hexadecimal = text.iter().any(|byte| byte.eq_ignore_ascii_case(&b'x'));
+    let exponent_mark = if is_hexadecimal { b'p' } else { b'e' };
+    let first = text.iter().map(u8::to_ascii_lowercase).find(|byte| !b"+-0x.".contains(byte));
+    first.is_none_or(|byte| byte == exponent_mark || byte == b'i')
+}
+
+/// As the end of a range is read: it may be empty, begin with spaces, or be of any size.
+pub(in crate::command) fn leniently(text: &[u8]) -> Option<f64> {
+    match text.split(|byte| *byte == 0).next() {
+        None | Some([]) => Some(0.0),
+        Some(text) => nearest(text.trim_ascii_start()),
+    }
+}
+
+fn nearest(text: &[u8]) -> Option<f64> {
+    let decimal = std::str::from_utf8(text).ok()?.parse::<f64>().ok();
+    decimal.or_else(|| hexadecimal(text)).filter(|score| !score.is_nan())
+}
+
+#[cold]
+fn hexadecimal(text: &[u8]) -> Option<f64> {
+    let LongDouble::Finite { negative, mantissa, exponent } = LongDouble::parse(text)? else {
+        return None;
+    };
+    // In two steps, since the power alone may be too small for a double.
+    let size = mantissa as f64 * 2_f64.powi(exponent / 2) * 2_f64.powi(exponent - exponent / 2);
+    Some(if negative { -size } else { size })
+}

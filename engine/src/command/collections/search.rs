@@ -1,0 +1,117 @@
+//! Commands that look for an element in a list.
+
+use super::arguments::{End, is, natural, one_of, signed};
+use super::call::{Call, Outcome};
+use super::listing::count_fitting;
+use crate::command::bad_argument::{BadArgument, integer};
+use crate::resp::Args;
+use crate::store::collection::Kind::List;
+use crate::store::collection::{Collection, Element};
+
+/// `key element [RANK rank] [COUNT count] [MAXLEN len]`
+pub(super) fn lpos(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let search = Search::parse(call.args)?;
+    let found = search.indices(call.keyspace.collection(call.key, List)?);
+    if search.count.is_some() {
+        let bytes = |index: &usize| ":0\r\n".len() + index.max(&1).ilog10() as usize;
+        call.reply.array(count_fitting(found.iter().map(bytes), call.reply)?);
+    } else if found.is_empty() {
+        call.reply.null();
+    }
+    for index in found {
+        call.reply.count(index);
+    }
+    Ok(())
+}
+
+/// `key BEFORE | AFTER pivot element`
+pub(super) fn linsert(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let offset = one_of(call.args.get(2), [("before", 0), ("after", 1)])?;
+    let (pivot, element) = (call.args.get(3), call.args.get(4));
+    let len = call.keyspace.alter(call.key, List, |list| {
+        let Some(index) = list.read().iter().position(|it| it.name == pivot) else {
+            return if list.read().is_empty() { 0 } else { -1 };
+        };
+        list.insert(index + offset, element);
+        list.read().len() as i64
+    })?;
+    call.reply.integer(len);
+    Ok(())
+}
+
+/// `key count element`
+pub(super) fn lrem(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (from, count) = directed(integer(call.args.get(2))?);
+    let search =
+        Search { from, count: Some(all_if_zero(count)), ..Search::first(call.args.get(3)) };
+    let removed = call.keyspace.alter(call.key, List, |list| {
+        let mut found = search.indices(list.read());
+        found.sort_unstable();
+        // From the tail, so that the indices still to come stay right.
+        for run in found.chunk_by(|index, next| index + 1 == *next).rev() {
+            list.cut(run[0]..run[0] + run.len());
+        }
+        found.len()
+    })?;
+    call.reply.count(removed);
+    Ok(())
+}
+
+struct Search<'a> {
+    wanted: &'a [u8],
+    from: End,
+    /// Matches that are passed over.
+    skipped: usize,
+    /// Matches that are wanted, one unless said.
+    count: Option<usize>,
+    /// Elements that are looked at.
+    reach: usize,
+}
+
+impl<'a> Search<'a> {
+    fn first(wanted: &'a [u8]) -> Self {
+        Self { wanted, from: End::Head, skipped: 0, count: None, reach: usize::MAX }
+    }
+
+    fn parse(args: &Args<'a>) -> Result<Self, BadArgument> {
+        let mut search = Self::first(args.get(2));
+        let limit = |word, name| natural(word).map(all_if_zero).ok_or(BadArgument::Negative(name));
+        let mut words = args.iter().skip(3);
+        while let Some(option) = words.next() {
+            match words.next() {
+                Some(word) if is(option, "rank") => {
+                    let (from, rank) = directed(signed(word)?);
+                    search.from = from;
+                    search.skipped = rank.checked_sub(1).ok_or(BadArgument::RankZero)?;
+                }
+                Some(word) if is(option, "count") => search.count = Some(limit(word, "COUNT")?),
+                Some(word) if is(option, "maxlen") => search.reach = limit(word, "MAXLEN")?,
+                _ => return Err(BadArgument::Syntax),
+            }
+        }
+        Ok(search)
+    }
+
+    /// Of the matches, in the order in which they are met.
+    fn indices(&self, list: Collection<'_>) -> Vec<usize> {
+        let reached = self.from.part(0..list.len(), 0, self.reach);
+        match self.from {
+            End::Head => self.among(list.range(reached.clone()).zip(reached)),
+            End::Tail => self.among(list.range_back(reached.clone()).zip(reached.rev())),
+        }
+    }
+
+    fn among<'e>(&self, elements: impl Iterator<Item = (Element<'e>, usize)>) -> Vec<usize> {
+        let matches = elements.filter(|(it, _)| it.name == self.wanted).map(|(_, index)| index);
+        matches.skip(self.skipped).take(self.count.unwrap_or(1)).collect()
+    }
+}
+
+/// A negative number counts from the tail.
+fn directed(number: i64) -> (End, usize) {
+    (if number < 0 { End::Tail } else { End::Head }, number.unsigned_abs() as usize)
+}
+
+fn all_if_zero(count: usize) -> usize {
+    if count == 0 { usize::MAX } else { count }
+}

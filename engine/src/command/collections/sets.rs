@@ -1,0 +1,67 @@
+//! Sets: members without an order, each once.
+
+use super::alike::{all, has, len, remove};
+use super::call::{Call, Outcome, slot};
+use super::listing::Form;
+use super::random::{draw, spop};
+use super::scan::scan;
+use crate::command::key_at;
+use crate::command::row::commands;
+use crate::command::spec::Command;
+use crate::store::collection::Kind::Set;
+
+pub(in crate::command) const ROWS: &[Command] = commands! {
+    "sadd" -3 [WRITE DENYOOM FAST] (1 1 1) Set "1.0.0" slot!(sadd),
+        "Add members to a set";
+    "srem" -3 [WRITE FAST] (1 1 1) Set "1.0.0" slot!(remove, Set),
+        "Remove members from a set";
+    "scard" 2 [READONLY FAST] (1 1 1) Set "1.0.0" slot!(len, Set),
+        "Count the members of a set";
+    "sismember" 3 [READONLY FAST] (1 1 1) Set "1.0.0" slot!(has, Set),
+        "Tell whether a set has a member";
+    "smismember" -3 [READONLY FAST] (1 1 1) Set "6.2.0" slot!(smismember),
+        "Tell which of several members a set has";
+    "smembers" 2 [READONLY] (1 1 1) Set "1.0.0" slot!(all, Set, Form::SET),
+        "Get all members of a set";
+    "srandmember" -2 [READONLY] (1 1 1) Set "1.0.0" slot!(draw, Set),
+        "Get members drawn by chance";
+    "spop" -2 [WRITE FAST] (1 1 1) Set "1.0.0" slot!(spop),
+        "Take members drawn by chance";
+    "smove" 4 [WRITE FAST] (1 2 1) Set "1.0.0" slot!(smove),
+        "Move a member from one set to another";
+    "sscan" -3 [READONLY] (1 1 1) Set "2.8.0" slot!(scan, Set, Form::NAMES),
+        "Go through a set in steps";
+};
+
+fn sadd(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let members = call.args.iter().skip(2);
+    let new = call.keyspace.alter(call.key, Set, |set| members.filter(|it| set.add(it)).count())?;
+    call.reply.count(new);
+    Ok(())
+}
+
+fn smismember(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let set = call.keyspace.collection(call.key, Set)?;
+    call.reply.array(call.args.len() - 2);
+    for member in call.args.iter().skip(2) {
+        call.reply.integer(set.get(member).is_some().into());
+    }
+    Ok(())
+}
+
+/// `source destination member`
+fn smove(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (destination, member) = (key_at(call.args, call.keyspace, 2), call.args.get(3));
+    let source = call.keyspace.collection(call.key, Set)?;
+    let is_member = source.get(member).is_some();
+    if is_member && destination.bytes != call.key.bytes {
+        // First what may be refused.
+        call.keyspace.alter(destination, Set, |set| set.add(member))?;
+        call.keyspace.alter(call.key, Set, |set| set.remove(member))?;
+    } else if !source.is_empty() {
+        // Redis minds the type of the destination whenever there is a source.
+        call.keyspace.collection(destination, Set)?;
+    }
+    call.reply.integer(is_member.into());
+    Ok(())
+}

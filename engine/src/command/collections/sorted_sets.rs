@@ -1,0 +1,134 @@
+//! Sorted sets: members in the order of their scores, and of their names where those are equal.
+
+use super::alike::{len, remove};
+use super::arguments::End::{self, Head, Tail};
+use super::arguments::{ends_with, optional_count};
+use super::call::{Call, Outcome, slot};
+use super::interval::By::{self, Name, Rank, Score};
+use super::interval::Interval;
+use super::listing::Form;
+use super::pop;
+use super::random::draw;
+use super::scan::scan;
+use super::scoring::{zadd, zincrby};
+use super::selection::Dialect::{self, Fixed, Full};
+use super::selection::Selection;
+use crate::command::bad_argument::BadArgument;
+use crate::command::row::commands;
+use crate::command::spec::Command;
+use crate::store::collection::Kind::SortedSet;
+
+pub(in crate::command) const ROWS: &[Command] = commands! {
+    "zadd" -4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zadd),
+        "Add members to a sorted set, or change their scores";
+    "zincrby" 4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zincrby),
+        "Add a number to the score of a member";
+    "zrem" -3 [WRITE FAST] (1 1 1) SortedSet "1.2.0" slot!(remove, SortedSet),
+        "Remove members from a sorted set";
+    "zcard" 2 [READONLY FAST] (1 1 1) SortedSet "1.2.0" slot!(len, SortedSet),
+        "Count the members of a sorted set";
+    "zscore" 3 [READONLY FAST] (1 1 1) SortedSet "1.2.0" slot!(zscore),
+        "Get the score of a member";
+    "zmscore" -3 [READONLY FAST] (1 1 1) SortedSet "6.2.0" slot!(zmscore),
+        "Get the scores of several members";
+    "zrank" -3 [READONLY FAST] (1 1 1) SortedSet "2.0.0" slot!(rank, Head, "zrank"),
+        "Get the rank of a member, counted from the lowest score";
+    "zrevrank" -3 [READONLY FAST] (1 1 1) SortedSet "2.0.0" slot!(rank, Tail, "zrevrank"),
+        "Get the rank of a member, counted from the highest score";
+    "zcount" 4 [READONLY FAST] (1 1 1) SortedSet "2.0.0" slot!(count, Score),
+        "Count the members between two scores";
+    "zlexcount" 4 [READONLY FAST] (1 1 1) SortedSet "2.8.9" slot!(count, Name),
+        "Count the members between two names";
+    "zrange" -4 [READONLY] (1 1 1) SortedSet "1.2.0" slot!(range, Full),
+        "Get the members between two ranks, scores or names";
+    "zrevrange" -4 [READONLY] (1 1 1) SortedSet "1.2.0" slot!(range, Fixed(Rank, Tail)),
+        "Get the members between two ranks, the highest first";
+    "zrangebyscore" -4 [READONLY] (1 1 1) SortedSet "1.0.5" slot!(range, Fixed(Score, Head)),
+        "Get the members between two scores";
+    "zrevrangebyscore" -4 [READONLY] (1 1 1) SortedSet "2.2.0" slot!(range, Fixed(Score, Tail)),
+        "Get the members between two scores, the highest first";
+    "zrangebylex" -4 [READONLY] (1 1 1) SortedSet "2.8.9" slot!(range, Fixed(Name, Head)),
+        "Get the members between two names";
+    "zrevrangebylex" -4 [READONLY] (1 1 1) SortedSet "2.8.9" slot!(range, Fixed(Name, Tail)),
+        "Get the members between two names, the last first";
+    "zremrangebyrank" 4 [WRITE] (1 1 1) SortedSet "2.0.0" slot!(cut, Rank),
+        "Remove the members between two ranks";
+    "zremrangebyscore" 4 [WRITE] (1 1 1) SortedSet "1.2.0" slot!(cut, Score),
+        "Remove the members between two scores";
+    "zremrangebylex" 4 [WRITE] (1 1 1) SortedSet "2.8.9" slot!(cut, Name),
+        "Remove the members between two names";
+    "zpopmin" -2 [WRITE FAST] (1 1 1) SortedSet "5.0.0" slot!(take, Head),
+        "Take the members with the lowest scores";
+    "zpopmax" -2 [WRITE FAST] (1 1 1) SortedSet "5.0.0" slot!(take, Tail),
+        "Take the members with the highest scores";
+    "zrandmember" -2 [READONLY] (1 1 1) SortedSet "6.2.0" slot!(draw, SortedSet),
+        "Get members of a sorted set drawn by chance";
+    "zscan" -3 [READONLY] (1 1 1) SortedSet "2.8.0" slot!(scan, SortedSet, Form::SCORED_AS_TEXT),
+        "Go through a sorted set in steps";
+};
+
+fn zscore(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let set = call.keyspace.collection(call.key, SortedSet)?;
+    call.reply.double_or_null(set.score(call.args.get(2)));
+    Ok(())
+}
+
+fn zmscore(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let set = call.keyspace.collection(call.key, SortedSet)?;
+    call.reply.array(call.args.len() - 2);
+    call.args.iter().skip(2).for_each(|member| call.reply.double_or_null(set.score(member)));
+    Ok(())
+}
+
+/// `key member [WITHSCORE]`
+fn rank(call: &mut Call<'_, '_, '_>, from: End, command: &'static str) -> Outcome {
+    if call.args.len() > 4 {
+        return Err(BadArgument::Arity(command));
+    }
+    let (member, with_score) = (call.args.get(2), ends_with(call.args, 3, "withscore")?);
+    let set = call.keyspace.collection(call.key, SortedSet)?;
+    match set.rank(member).map(|rank| from.index(rank, set.len())) {
+        Some(rank) if with_score => {
+            call.reply.array(2);
+            call.reply.count(rank);
+            call.reply.double_or_null(set.score(member));
+        }
+        Some(rank) => call.reply.count(rank),
+        None if with_score => call.reply.null_array(),
+        None => call.reply.null(),
+    }
+    Ok(())
+}
+
+/// `key min max`
+fn count(call: &mut Call<'_, '_, '_>, by: By) -> Outcome {
+    let interval = Interval::parse(by, call.args.get(2), call.args.get(3))?;
+    call.reply.count(interval.ranks(call.keyspace.collection(call.key, SortedSet)?).len());
+    Ok(())
+}
+
+fn range(call: &mut Call<'_, '_, '_>, dialect: Dialect) -> Outcome {
+    let selection = Selection::parse(call.args, dialect)?;
+    let set = call.keyspace.collection(call.key, SortedSet)?;
+    selection.form.write_range(set, selection.ranks(set), selection.from, call.reply)
+}
+
+/// `key min max`
+fn cut(call: &mut Call<'_, '_, '_>, by: By) -> Outcome {
+    let interval = Interval::parse(by, call.args.get(2), call.args.get(3))?;
+    Ok(call.keyspace.alter(call.key, SortedSet, |set| {
+        let ranks = interval.ranks(set.read());
+        call.reply.count(ranks.len());
+        set.cut(ranks);
+    })?)
+}
+
+/// `key [count]`
+fn take(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+    let (count, form) = match optional_count(call.args)? {
+        Some(count) => (count, Form::SCORED),
+        None => (1, Form::SCORED_FLAT),
+    };
+    call.keyspace
+        .alter(call.key, SortedSet, |set| pop::several(set, end, count, form, call.reply))?
+}

@@ -1,0 +1,140 @@
+//! Random commands on hashes, lists, sets and sorted sets: alone, in scripts and in transactions.
+
+use std::collections::BTreeSet;
+
+use piccolo_engine::command::{self, spec::Group};
+use piccolo_engine::resp::value;
+
+use crate::draw::Random;
+use crate::grammar::Grammar;
+use crate::ours::Node;
+use crate::redis::{Connection, Redis, words};
+use crate::told::Told;
+use crate::{Words, compare_all, seeds};
+
+const RULES: &str = include_str!("collections.txt");
+const STEPS_PER_SEED: usize = 250;
+const KEYS: &str = "{t}h {t}l {t}l2 {t}s {t}s2 {t}z {t}z2 {t}lex {t}a {t}b";
+
+#[test]
+fn random_commands_on_collections_give_the_replies_of_redis() {
+    let (redis, grammar) = (Redis::start("collections"), Grammar::new(RULES));
+    let mut connection = redis.connect();
+    let mut node = Node::start(connection.now());
+    for seed in seeds() {
+        let hello = words(["HELLO", if seed % 2 == 0 { "2" } else { "3" }]);
+        node.ask(&hello);
+        connection.ask(&hello);
+        compare_all(seed, commands(&grammar, seed), |words| {
+            let ours = node.ask(words);
+            let theirs = follow(words, &ours, &mut connection);
+            (ours, theirs)
+        });
+    }
+}
+
+#[test]
+fn every_command_of_a_collection_is_drawn() {
+    let groups = [Group::Hash, Group::List, Group::Set, Group::SortedSet];
+    for command in command::all().iter().filter(|command| groups.contains(&command.group)) {
+        assert!(RULES.contains(&format!(" {} ", command.name.to_uppercase())), "{}", command.name);
+    }
+}
+
+/// In a database that is spread or whole. At the end all is read and deleted.
+fn commands(grammar: &Grammar, seed: u64) -> Vec<Words> {
+    let (is_whole, random) = (seed % 4 >= 2, &mut Random(seed));
+    let mut commands = vec![words(["SELECT", if is_whole { "16" } else { "1" }])];
+    for _ in 0..STEPS_PER_SEED {
+        match random.below(20) {
+            0 => commands.push(garbled(spelled(&grammar.draw("sure", random), random), random)),
+            turn => {
+                let lines =
+                    grammar.draw(if turn < 3 && !is_whole { "spread" } else { "step" }, random);
+                commands.extend(lines.lines().map(|line| spelled(line, random)));
+            }
+        }
+    }
+    for key in KEYS.split(' ') {
+        let ending =
+            "HGETALL k,LRANGE k 0 -1,SMEMBERS k,ZRANGE k 0 -1 WITHSCORES,EXPIRETIME k,DEL k";
+        commands.extend(ending.replace('k', key).split(',').map(|line| words(line.split(' '))));
+    }
+    commands.extend([words(["SELECT", "2"]), words(["DEL"].into_iter().chain(KEYS.split(' ')))]);
+    commands
+}
+
+fn spelled(line: &str, random: &mut Random) -> Words {
+    let mut many = |form: &str| {
+        let count = [10, 10, 125, 300][random.below(4)];
+        let one = |_| {
+            form.replace('#', &random.below(400).to_string())
+                .replace('%', &random.below(90).to_string())
+        };
+        (0..count).map(one).collect::<Vec<_>>().join(" ")
+    };
+    let mut line = line.replace("LONG", &"long".repeat(1100));
+    for (name, form) in [("NAMES", "m#"), ("NUMBERS", "#"), ("PAIRS", "% m#"), ("ZEROS", "0 m#")] {
+        if line.contains(name) {
+            line = line.replace(name, &many(form));
+        }
+    }
+    let said = line.split(' ').filter(|word| *word != "_");
+    said.map(|word| word.replace("''", "").replace('^', " ").into_bytes()).collect()
+}
+
+/// With a word less or more. Redis 7.2 has an option behind those of ZRANK, and 7.0 has not.
+fn garbled(mut words: Words, random: &mut Random) -> Words {
+    if random.below(2) == 0 || words[0].ends_with(b"RANK") {
+        words.pop();
+    } else {
+        words.push(b"{t}b".to_vec());
+    }
+    words
+}
+
+/// The reply of Redis; ours if that was drawn by chance, and Redis might have drawn it as well.
+fn follow(asked: &Words, ours: &[u8], redis: &mut Connection) -> Vec<u8> {
+    if ![&b"SPOP"[..], b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER"].contains(&&asked[0][..]) {
+        return redis.ask(asked);
+    }
+    let (mut on_copy, drawn) = (asked.clone(), Told::new(ours));
+    on_copy[1] = b"copy".to_vec();
+    redis.ask(&[b"COPY".to_vec(), asked[1].clone(), on_copy[1].clone()]);
+    let theirs = redis.ask(&on_copy);
+    redis.ask_line("DEL copy");
+    let is_possible = drawn.shape == Told::new(&theirs).shape
+        && (drawn.texts.is_empty() || are_elements(asked, ours, redis));
+    if is_possible { ours.to_vec() } else { theirs }
+}
+
+/// Whether Redis has what we drew, each once unless repeats were asked for. It pops what we did.
+fn are_elements(asked: &Words, ours: &[u8], redis: &mut Connection) -> bool {
+    if asked[0] == b"SPOP" {
+        let popped = Told::new(ours).texts;
+        let removed = redis.ask(&[&[b"SREM".to_vec(), asked[1].clone()], &popped[..]].concat());
+        return value::integer(&removed) == Some(popped.len() as i64);
+    }
+    let option = asked.get(3..).unwrap_or_default();
+    let all = Told::as_numbers(&redis.ask(&[&asked[..2], &words(["9999"]), option].concat()));
+    let (drawn, width) = (Told::as_numbers(ours).texts, 1 + option.len());
+    let distinct: BTreeSet<_> = drawn.chunks(width).collect();
+    let may_repeat = asked.get(2).is_some_and(|count| count.starts_with(b"-"));
+    distinct.is_subset(&all.texts.chunks(width).collect())
+        && (may_repeat || distinct.len() * width == drawn.len())
+}
+
+/// Whether two replies differ only in an order that is not promised, or in the digits of scores.
+pub(crate) fn same(words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
+    let called = words.get(4).filter(|_| words[0] == b"EVAL").unwrap_or(&words[0]);
+    let read: fn(&[u8]) -> Told = match &called[..] {
+        b"HGETALL" | b"HSCAN" => |reply| Told::new(reply).sorted(2),
+        b"HKEYS" | b"HVALS" | b"SMEMBERS" | b"SSCAN" | b"SINTER" | b"SUNION" | b"SDIFF" => {
+            |reply| Told::new(reply).sorted(1)
+        }
+        b"ZSCAN" => |reply| Told::as_numbers(reply).sorted(2),
+        [b'Z', ..] | b"EXEC" => Told::as_numbers,
+        _ => return false,
+    };
+    read(ours) == read(theirs)
+}

@@ -1,0 +1,45 @@
+//! A reply taken apart, for comparisons in which order or spelling do not count.
+
+use piccolo_engine::resp::value;
+
+#[derive(PartialEq, Eq, Debug, Default)]
+pub(crate) struct Told {
+    /// All of it but its strings and doubles, of which only the kind is left.
+    pub(crate) shape: Vec<u8>,
+    /// Those.
+    pub(crate) texts: Vec<Vec<u8>>,
+}
+
+impl Told {
+    pub(crate) fn new(mut reply: &[u8]) -> Self {
+        let mut told = Self::default();
+        while let Some(line) = reply.split_inclusive(|byte| *byte == b'\n').next() {
+            let bytes = if line[0] == b'$' { value::skip(reply).ok().flatten() } else { None };
+            let (item, rest) = reply.split_at(bytes.unwrap_or(line.len()));
+            let text = value::bulk(item).or(line.trim_ascii_end().strip_prefix(b","));
+            told.shape.extend(if text.is_some() { &item[..1] } else { item });
+            told.texts.extend(text.map(<[u8]>::to_vec));
+            reply = rest;
+        }
+        told
+    }
+
+    /// With one spelling of each score: Redis 7.0 writes 17 digits, and keeps the sign of a zero
+    /// only in large sorted sets.
+    pub(crate) fn as_numbers(reply: &[u8]) -> Self {
+        let mut told = Self::new(reply);
+        for text in &mut told.texts {
+            if let Ok(number) = String::from_utf8_lossy(text).parse::<f64>() {
+                *text = (number + 0.0).to_string().into_bytes();
+            }
+        }
+        told
+    }
+
+    /// With its last texts sorted in groups of `width`.
+    pub(crate) fn sorted(self, width: usize) -> Self {
+        let mut groups: Vec<_> = self.texts.rchunks(width).collect();
+        groups.sort_unstable();
+        Self { texts: groups.concat(), shape: self.shape }
+    }
+}

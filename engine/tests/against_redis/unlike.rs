@@ -1,0 +1,133 @@
+//! Of collections, what redis-server 7.0 cannot be asked: what came with 7.2, our limits, chance.
+
+use std::collections::BTreeSet;
+
+use piccolo_schema::time::UnixMillis;
+
+use crate::ours::Node;
+use crate::redis::words;
+use crate::told::Told;
+
+struct Client(Node);
+
+impl Client {
+    fn new() -> Self {
+        Self(Node::start(UnixMillis(1)))
+    }
+
+    /// The reply on one line.
+    fn ask(&mut self, line: &str) -> String {
+        let reply = self.0.ask(&words(line.split(' ')));
+        String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " ")
+    }
+
+    fn texts(&mut self, line: &str) -> Vec<String> {
+        let texts = Told::new(&self.0.ask(&words(line.split(' ')))).texts;
+        texts.iter().map(|text| String::from_utf8_lossy(text).into_owned()).collect()
+    }
+
+    /// A command that ends in `form` once for each number, which stands in place of `#`.
+    fn ask_many(&mut self, head: &str, form: &str, numbers: std::ops::Range<usize>) -> String {
+        let tail: Vec<_> = numbers.map(|number| form.replace('#', &number.to_string())).collect();
+        self.ask(&format!("{head} {}", tail.join(" ")))
+    }
+}
+
+#[test]
+fn ranks_come_with_scores_and_scores_in_few_digits() {
+    let mut client = Client::new();
+    for (line, reply) in [
+        ("ZADD z 0.1 a 1e21 b", ":2"),
+        ("ZRANK z a WITHSCORE", "*2 :0 $3 0.1"),
+        ("ZREVRANK z b withscore", "*2 :0 $5 1e+21"),
+        ("ZRANK z c WITHSCORE", "*-1"),
+        ("ZRANK z a WITHSCORES", "-ERR syntax error"),
+        ("ZRANK z a WITHSCORE x", "-ERR wrong number of arguments for 'zrank' command"),
+        ("EVAL return(redis.call('rpush','l',0.1,1e18,-0)) 1 l", ":3"),
+        ("LRANGE l 0 -1", "*3 $3 0.1 $19 1000000000000000000 $1 0"),
+    ] {
+        assert_eq!(client.ask(line), reply, "{line}");
+    }
+}
+
+#[test]
+fn what_would_be_too_long_is_refused() {
+    let (mut client, long) = (Client::new(), "x".repeat(1 << 20));
+    client.ask(&format!("HSET h f {long}"));
+    client.ask("SADD s a");
+    assert!(client.ask("SRANDMEMBER s -4611686018427387904").contains("at most 1000000"));
+    assert!(client.ask("HRANDFIELD h -513 WITHVALUES").contains("HSCAN"));
+    assert!(client.ask_many("HMGET h", "f", 0..513).contains("longer than 536870912"));
+    let script = "EVAL return(redis.call('hmget','h',unpack(ARGV))) 1 h";
+    assert!(client.ask_many(script, "f", 0..65).contains("longer than 67108864"));
+}
+
+/// On its way from another node the reply would be lost, and the elements with it.
+#[test]
+fn a_pop_that_is_too_long_takes_nothing() {
+    let mut client = Client::new();
+    for (fill, pop, len) in [
+        ("RPUSH k", "LPOP", "LLEN k"),
+        ("SADD k", "SPOP", "SCARD k"),
+        ("ZADD k 1", "ZPOPMAX", "ZCARD k"),
+    ] {
+        for byte in 0..5 {
+            client.0.ask(&[words(fill.split(' ')), vec![vec![byte; 13 << 20]]].concat());
+        }
+        assert!(client.ask(&format!("{pop} k 5")).contains("nothing was taken"), "{pop}");
+        assert_eq!(client.ask(len), ":5");
+        for line in ["MULTI", &format!("{pop} k 4"), &format!("{pop} k")] {
+            client.ask(line);
+        }
+        client.0.ask(&words(["EXEC"]));
+        assert_eq!(client.ask(len), ":1", "those of a transaction count together");
+        client.ask("DEL k");
+    }
+}
+
+#[test]
+fn a_scan_meets_all_that_stays_while_the_collection_grows() {
+    for (fill, form, scan) in
+        [("HSET k", "m# 1", "HSCAN"), ("SADD k", "m#", "SSCAN"), ("ZADD k", "# m#", "ZSCAN")]
+    {
+        let (mut client, mut met, mut cursor) = (Client::new(), BTreeSet::new(), "0".to_owned());
+        client.ask_many(fill, form, 0..1000);
+        for next in (1000..).step_by(10) {
+            let mut page = client.texts(&format!("{scan} k {cursor} COUNT 50"));
+            assert!(page.len() < 500, "{scan} goes in steps");
+            cursor = page.remove(0);
+            met.extend(page);
+            client.ask_many(fill, form, next..next + 10);
+            if cursor == "0" {
+                break;
+            }
+        }
+        assert!((0..1000).all(|number| met.contains(&format!("m{number}"))), "{scan}");
+    }
+}
+
+/// The clock stands still here, as it does in a script.
+#[test]
+fn all_members_are_drawn_about_as_often() {
+    let mut client = Client::new();
+    client.ask_many("SADD s", "#", 0..10);
+    let in_script = |draw| {
+        format!(
+            "EVAL local\tt={{}}for\ti=1,1000\tdo\tt[i]=redis.call('{draw}','s')\
+                 redis.call('sadd','s',t[i])end\treturn(t) 1 s"
+        )
+    };
+    for (line, times) in [
+        ("SRANDMEMBER s", 1000),
+        ("SRANDMEMBER s 4", 250),
+        ("SRANDMEMBER s -1000", 1),
+        (&in_script("srandmember"), 1),
+        (&in_script("spop"), 1),
+    ] {
+        let drawn: Vec<_> = (0..times).flat_map(|_| client.texts(line)).collect();
+        for member in (0..10).map(|number| number.to_string()) {
+            let count = drawn.iter().filter(|it| **it == member).count();
+            assert!((50..=150).contains(&count), "{line}: {member} came {count} times");
+        }
+    }
+}
