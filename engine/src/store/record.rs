@@ -296,7 +296,7 @@ mod tests {
         ) {
             let version = Version::unpacked(77 << 40 | 5);
             let expires = expires.map(UnixMillis);
-            let entry = Entry { key: &key, value: &value, is_collection: false, meta: &meta, expires, version };
+            let entry = Entry { meta: &meta, expires, ..Entry::new(&key, &value, version) };
             let patch = Patch { key: &key, offset: 70_000, bytes: &value, expires, version };
             let records =
                 [Record::Put(entry), Record::Patch(patch), Record::Delete(&key), Record::Clear];
@@ -325,7 +325,7 @@ mod tests {
         fn metadata_costs_only_those_that_have_it(key: Vec<u8>, value: Vec<u8>, meta: [u8; 9]) {
             let version = Version::ZERO;
             let bytes = |meta| {
-                let entry = Entry { key: &key, value: &value, is_collection: false, meta, expires: None, version };
+                let entry = Entry { meta, ..Entry::new(&key, &value, version) };
                 let mut bytes = Vec::new();
                 Record::Put(entry).write(&mut bytes);
                 bytes.len()

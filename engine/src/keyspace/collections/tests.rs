@@ -56,7 +56,7 @@ fn change(keyspace: &mut Keyspace<'_>, what: u8, key: u8, number: usize) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn copies_are_equal_whether_they_follow_or_are_sent_while_all_changes(

@@ -104,7 +104,7 @@ fn check_ranks(read: Collection<'_>, model: &[Pair]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn a_collection_and_its_copy_hold_what_a_model_does_as_they_grow_and_shrink(

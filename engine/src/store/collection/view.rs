@@ -122,7 +122,7 @@ impl<'a> Collection<'a> {
     }
 
     /// Visits about `count` elements from a cursor on, and all of a small collection. Returns the
-    /// next cursor, 0 at the end. It stays good through all changes, and at any copy. Not for lists.
+    /// next cursor, 0 at the end. It stays good through changes, and at any copy. Not for lists.
     pub fn scan(self, cursor: u64, mut count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
         let next = self.walk(cursor, |operation| {
             if let Operation::Set(element) = operation {

@@ -356,7 +356,7 @@ impl World {
                 let records: Vec<u8> = part.flat_map(|(key, at)| record(*key, *at)).collect();
                 let records = Records::from(records);
                 self.with(at, |group, _, out| {
-                    group.send_piece(to, records, next.map(Into::into), out)
+                    group.send_piece(to, records, next.map(Into::into), out);
                 });
             }
         }
