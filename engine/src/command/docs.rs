@@ -126,6 +126,7 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         _ if command.name.starts_with("command") => Some("@connection"),
         // Its subcommands are in categories, not it.
         _ if matches!(command.place, Place::Container(_)) => None,
+        _ if command.sorts() => None,
         Group::Generic if matches!(command.place, Place::Session(S::Wait | S::WaitAof)) => {
             Some("@connection")
         }
@@ -156,6 +157,7 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
     ]
     .into_iter()
     .flatten()
+    .chain(["@set", "@sortedset", "@list"].into_iter().filter(|_| command.sorts()))
 }
 
 /// How a client that knows the nodes may cut a command and join its replies, and whether two that

@@ -85,7 +85,8 @@ impl Movable {
     }
 }
 
-fn counted(args: &Args<'_>, at: usize) -> Option<Range<usize>> {
+/// The indices of the keys behind the count at `at`; `None` if that is wrong.
+pub(crate) fn counted(args: &Args<'_>, at: usize) -> Option<Range<usize>> {
     let count = usize::try_from(number::parse_i64(args.get(at))?).ok()?;
     (1..args.len() - at).contains(&count).then(|| at + 1..at + 1 + count)
 }

@@ -7,11 +7,7 @@ const OTHER_TYPE: &str = "Values are strings, hashes, lists, sets and sorted set
 /// client that calls one is told beside.
 pub(super) const MISSING: &[(&str, &str, &str)] = &[
     ("bitmap", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit", OTHER_TYPE),
-    (
-        "generic",
-        "dump migrate restore sort sort_ro",
-        "See the commands that there are: COMMAND LIST",
-    ),
+    ("generic", "dump migrate restore", "See the commands that there are: COMMAND LIST"),
     (
         "geo",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
@@ -42,12 +38,6 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
         "See the commands that there are: COMMAND LIST",
     ),
     ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),
-    (
-        "several keys",
-        "lmpop sdiff sdiffstore sinter sintercard sinterstore sunion sunionstore zdiff zdiffstore \
-         zinter zintercard zinterstore zmpop zrangestore zunion zunionstore",
-        "See the commands that there are: COMMAND LIST",
-    ),
     (
         "sorted-set",
         "bzmpop bzpopmax bzpopmin",

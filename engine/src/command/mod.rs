@@ -11,6 +11,7 @@ pub mod spec;
 
 mod bad_argument;
 mod collections;
+pub(crate) mod combine;
 mod containers;
 mod counters;
 pub(crate) mod databases;

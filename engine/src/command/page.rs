@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::combine::gathering::Spread;
 use super::missing::MISSING;
 use super::registry::all;
 use super::spec::{Command, Flags, Group, Place};
@@ -33,7 +34,8 @@ const NOTES: &[(&str, &str)] = &[
         "config|set",
         "`maxmemory`, `maxmemory-policy`, `requirepass` (not empty where other machines reach the \
          node), `slowlog-log-slower-than` (-1 or more), `slowlog-max-len` (up to 16384). Of this \
-         node, until it ends.",
+         node, until it ends. `hash-max-listpack-entries` and its siblings are accepted and change \
+         nothing.",
     ),
     ("copy", "`DB` between the databases 0 to 15."),
     ("eval", "See [scripts](scripts.md)."),
@@ -82,6 +84,8 @@ const NOTES: &[(&str, &str)] = &[
         "An entry is a whole turn of a shard, with the last command in it, passwords left out.",
     ),
     ("slowlog|len", "Of all shards of this node, each with a log of its own."),
+    ("sort", "The patterns of `BY` and `GET` stay in the slot of the key. `ALPHA` compares bytes."),
+    ("sort_ro", "As `SORT`."),
     ("time", "Of this node, in whole milliseconds."),
     ("wait", "At once: 1 with three copies, as each write answered is on a majority of them."),
     ("waitaof", "Answers at once with `--sync always`, and is refused without."),
@@ -100,6 +104,8 @@ not noted is as in Redis 7. Where a command says
 * **one slot**, all its keys must be in one slot (give them a `{hashtag}`), else the reply is
   `-CROSSSLOT`; it is atomic;
 * **per slot**, its keys may be anywhere; it is atomic for the keys of each slot, not over all;
+* **gathered**, its keys may be anywhere; it is atomic if they are in one slot, and else
+  [reads each slot at an instant of its own](collections.md#keys-in-several-slots);
 * **every slot**, it asks the whole cluster, slot after slot, and is not atomic;
 * **this node**, it is about the node that was asked, and no other;
 * **cluster door**, it is refused at the client door, as by a Redis that is no cluster. At the
@@ -166,13 +172,13 @@ fn write_row(command: &Command, text: &mut String) {
 /// How far a command reaches, if that is not just its key.
 fn reach(command: &Command) -> Option<&'static str> {
     match command.place {
-        Place::Split(..) => Some("Per slot."),
-        Place::Script(_) => Some("One slot."),
-        Place::Slot(_) | Place::Across(_)
-            if command.keys.last != i8::try_from(command.keys.first).unwrap_or(0) =>
-        {
-            Some("One slot.")
+        _ if command.keys.is_one() => None,
+        _ if Spread::of(command) == Some(Spread::InTurn) => {
+            Some("Over several slots, key after key.")
         }
+        _ if Spread::of(command) == Some(Spread::Gathered) => Some("Gathered."),
+        Place::Split(..) => Some("Per slot."),
+        Place::Script(_) | Place::Slot(_) | Place::Across(_) => Some("One slot."),
         Place::Sweep(_) => Some("Every slot."),
         Place::Session(_) if command.name.starts_with("config|") => Some("This node."),
         Place::Session(_) if command.group == Group::Cluster => Some("Cluster door."),

@@ -27,7 +27,7 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 /// The command that only shards send to each other by `name`: `EXPECT key version` in front of a
 /// unit, `VERSION key`, and the parts of sweeps, `SLOT.COUNT`, `SLOT.SCAN cursor count [MATCH
 /// pattern] [TYPE type]`, `SLOT.KEYS pattern`, `SLOT.RANDOM seed`, `SLOT.CLEAR`, and what
-/// [`super::native`] has.
+/// [`super::native`] and `combine::gathering` have.
 pub fn find_internal(name: &[u8]) -> Option<&'static Command> {
     INTERNAL_INDEX.find(name)
 }

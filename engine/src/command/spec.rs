@@ -34,7 +34,8 @@ pub struct Command {
 /// Where a command is executed.
 #[derive(Clone, Copy, Debug)]
 pub enum Place {
-    /// Where the slot of its key, or of all its keys, is led.
+    /// Where the slot of its key, or of all its keys, is led. Keys of several slots are refused,
+    /// unless `combine::gathering` has a way.
     Slot(Handler),
     /// Its keys may lie in several slots: it is cut into one command per slot, each executed
     /// there; the replies are merged.
@@ -310,6 +311,18 @@ impl Command {
                     C::Client | C::Cluster | C::Configure | C::Hello | C::Auth | C::Slowlog
                 )
             )
+    }
+
+    /// Whether a version without collections does not know it.
+    pub fn is_on_collections(&self) -> bool {
+        matches!(self.group, Group::Hash | Group::List | Group::Set | Group::SortedSet)
+            || self.sorts()
+            || self.name.starts_with("gather.")
+    }
+
+    /// Whether it is SORT or its sibling, which belong to several types.
+    pub(super) fn sorts(&self) -> bool {
+        matches!(self.name, "sort" | "sort_ro")
     }
 
     /// Whether it may need memory, and is refused when that is full.

@@ -2,6 +2,7 @@
 //! from which clients learn how to route.
 
 use super::collections::{hashes, lists, sets, sorted_sets};
+use super::combine::{self, gathering};
 use super::row::{SUBCOMMANDS, behind, commands, count, joined};
 use super::spec::Given::{Name, Text};
 use super::spec::Merge::{Ok, Sum, Values};
@@ -18,7 +19,8 @@ use super::{containers, counters, expiry, many, native, rename, slot, strings};
 pub(super) const CLIENT: &[Command] = &joined::<{ count(TABLES) }>(TABLES);
 
 /// The rows of a type of collection lie beside its handlers.
-const TABLES: &[&[Command]] = &[BASIC, hashes::ROWS, lists::ROWS, sets::ROWS, sorted_sets::ROWS];
+const TABLES: &[&[Command]] =
+    &[BASIC, hashes::ROWS, lists::ROWS, sets::ROWS, sorted_sets::ROWS, combine::ROWS];
 
 /// Strings, keys of any type, and what has no keys.
 const BASIC: &[Command] = commands! {
@@ -209,6 +211,14 @@ pub(super) const INTERNAL: &[Command] = commands! {
         "Remove the keys of a slot in all databases";
     "in" 2 [READONLY FAST] (0 0 0) Internal "0.2.0" Slot(slot::select),
         "What follows in a unit is of another database";
+    "gather.get" -4 [READONLY] (3 -1 1) Internal "0.2.0" Slot(gathering::get),
+        "Sets and sorted sets, packed for another slot";
+    "gather.read" -4 [READONLY] (0 0 0) Internal "0.2.0" Slot(gathering::read),
+        "Combine what is brought with what is here, and tell the result";
+    "gather.store" -4 [WRITE DENYOOM] (0 0 0) Internal "0.2.0" Slot(gathering::store),
+        "Combine what is brought with what is here, and store the result";
+    "gather.put" 3 [WRITE DENYOOM] (1 1 1) Internal "0.2.0" Slot(gathering::put),
+        "Store a result that was made in another slot";
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, or all of it but its value";
     "n.set" 6 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::set),

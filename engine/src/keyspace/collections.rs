@@ -31,6 +31,12 @@ impl Keyspace<'_> {
         self.tables.open.collection(key.hash, key.bytes)
     }
 
+    /// The same for a string; `None` for a collection, too.
+    pub fn peek_string(&self, key: Key<'_>) -> Option<&[u8]> {
+        let entry = self.tables.open.get(key.hash, key.bytes)?;
+        (!entry.is_collection).then_some(entry.value)
+    }
+
     /// Whether [`Self::alter`] would take new elements.
     pub fn may_alter(&mut self, key: Key<'_>, kind: Kind) -> Result<(), Unfit> {
         if self.collection(key, kind)?.is_empty() { self.may_create() } else { Ok(()) }
@@ -69,15 +75,30 @@ impl Keyspace<'_> {
         kind: Kind,
         edit: impl FnOnce(&mut Editor<'_>) -> R,
     ) -> Result<R, Unfit> {
+        let (collection, result) = self.build(kind, edit);
+        self.store(key, collection).map(|()| result)
+    }
+
+    /// Has an empty collection edited that no key holds, while others may be read.
+    pub fn build<R>(
+        &self,
+        kind: Kind,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> (OwnedCollection, R) {
         let mut collection = OwnedCollection::new(kind);
         let result = edit(&mut Editor::new(&mut collection, &self.hasher, None));
+        (collection, result)
+    }
+
+    /// Has a new collection take the place of whatever `key` holds; an empty one deletes that.
+    pub fn store(&mut self, key: Key<'_>, collection: OwnedCollection) -> Result<(), Unfit> {
         if collection.read().is_empty() {
             self.remove(key);
         } else {
             self.may_create()?;
             self.put_collection(key, collection, None);
         }
-        Ok(result)
+        Ok(())
     }
 
     /// The live collection under `key`: a copy if it `stays`, else itself, and the key is deleted.

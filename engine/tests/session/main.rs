@@ -1,6 +1,7 @@
 //! What one client of one shard is told, from bytes in to bytes out.
 
 mod databases;
+mod gathering;
 mod scripts;
 mod tools;
 

@@ -91,6 +91,9 @@ impl Clients {
         if asking.head.database != Database::FIRST && !around.context.members.have_databases() {
             return self.fail(&mut around.context, id, ClusterError::OldMember);
         }
+        if asking.might_be_halved(&around.context) {
+            return self.fail(&mut around.context, id, ClusterError::NoCollections);
+        }
         let (slot, order, bytes) = (asking.head.slot, asking.order, asking.body.len());
         let to = slots.destination(&around.context, slot, bytes);
         let fence = self.requests.rounds.of(slot);
@@ -154,6 +157,10 @@ impl Clients {
         match answer {
             Answer::Outcome(Outcome::Done(reply)) => {
                 let Some(asking) = self.requests.remove(id) else { return };
+                if asking.was_too_new(reply) {
+                    let refusal = ClusterError::NoCollections.reply();
+                    return self.resolve(&mut around.context, asking.reply_to, &refusal);
+                }
                 self.resolve(&mut around.context, asking.reply_to, reply);
             }
             Answer::Value(value) => {

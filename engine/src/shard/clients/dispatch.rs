@@ -14,6 +14,7 @@ use super::invocation::{Fate, Invocation};
 use super::redirect::misplaced_command;
 use super::session::Door;
 use super::sweeps::{sweep_kind, swept_slots};
+use crate::command::combine::gathering::Spread;
 use crate::command::databases::{self, SEVERAL_SLOTS};
 use crate::command::spec::Flags;
 use crate::command::{Command, Place, SessionCommand, Sweep};
@@ -27,7 +28,7 @@ use crate::shard::slots::plain::{Call, Siblings, run_at_sibling};
 use crate::shard::stream::StreamKey;
 use crate::shard::stream::inbox::Inbox;
 use crate::shard::task;
-use crate::shard::task::{Ask, One, Question, Split, Task, Transaction};
+use crate::shard::task::{Apart, Ask, One, Question, Split, Task, Transaction};
 
 impl Clients {
     /// Executes commands for as long as each is plain, here or in a sibling that can be had.
@@ -233,7 +234,11 @@ impl Clients {
                     || Split::new(command, merge, database, args, &around.lender, bytes_max);
                 self.begin_task(&mut around.context, key, || Task::Split(split()))
             }
-            (_, None) => return self.deny(key, SEVERAL_SLOTS),
+            (_, None) => {
+                let Some(how) = Spread::of(command) else { return self.deny(key, SEVERAL_SLOTS) };
+                let apart = || Task::Apart(Apart::new(command, how, database, args));
+                self.begin_task(&mut around.context, key, apart)
+            }
         };
         Fate::of(taken)
     }

@@ -16,6 +16,7 @@ mod fetches;
 pub(crate) mod invocation;
 mod long_replies;
 mod native;
+mod old_members;
 pub(crate) mod pause;
 mod queue;
 mod read;

@@ -2,6 +2,7 @@
 
 use super::dialogue::Dialogue;
 use super::info;
+use super::packing::PACKING;
 use crate::command::glob;
 use crate::resp::{Args, Reply, number};
 use crate::shard::clients::session::Door;
@@ -14,6 +15,8 @@ use crate::store::Policy;
 
 const NO_REWRITE: &str = "ERR Rewriting config file: not supported, the file is the operator's. \
      CONFIG SET lasts until the node ends";
+
+const NO_INTEGER: &str = "argument couldn't be parsed into an integer";
 
 /// CONFIG GET pattern ..
 pub(crate) fn get(context: &Context, args: &Args<'_>, door: Door, reply: &mut Reply<'_>) {
@@ -48,6 +51,7 @@ fn all(context: &Context, door: Door) -> Vec<(&'static str, Vec<u8>)> {
         ("slowlog-max-len", text(&slowlog.entries_max().to_string())),
         ("timeout", text("0")),
     ];
+    all.extend(PACKING.map(|(name, limit)| (name, text(&limit.to_string()))));
     if let Some(disk) = &settings.disk {
         all.push(("appendfsync", text(disk.sync.redis_name())));
         all.push(("dir", disk.path.as_os_str().as_encoded_bytes().to_vec()));
@@ -100,6 +104,11 @@ fn settings(context: &Context, args: &Args<'_>, door: Door) -> Result<Vec<Settin
         }
         match setting(&name, value) {
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
+            None if PACKING.iter().any(|(known, _)| known.as_bytes() == name) => {
+                if number::parse_i64(value).is_none() && memory_bytes(value).is_none() {
+                    return Err(failed(NO_INTEGER));
+                }
+            }
             None => match all(context, door).iter().find(|(known, _)| known.as_bytes() == name) {
                 Some((_, same)) if same == value => {}
                 Some(_) => return Err(failed("can't set immutable config")),
@@ -119,7 +128,7 @@ fn setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
     let between = |least: i64, most: i64| match number::parse_i64(value) {
         Some(number) if (least..=most).contains(&number) => Ok(number),
         Some(_) => Err(format!("argument must be between {least} and {most} inclusive")),
-        None => Err("argument couldn't be parsed into an integer".to_owned()),
+        None => Err(NO_INTEGER.to_owned()),
     };
     Some(match name {
         b"maxmemory" => memory_bytes(value)

@@ -11,6 +11,7 @@ mod errands;
 mod hello;
 mod info;
 mod latency;
+mod packing;
 mod persistence;
 mod shutdown;
 mod slowlog;

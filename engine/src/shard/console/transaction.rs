@@ -4,6 +4,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
 use super::dialogue::Dialogue;
+use crate::command::combine::gathering::Spread;
 use crate::command::databases::SEVERAL_SLOTS;
 use crate::command::run::discarded;
 use crate::command::{Place, SessionCommand};
@@ -12,6 +13,7 @@ use crate::shard::clients::budget::QUEUE_OUT_OF_MEMORY;
 use crate::shard::clients::redirect::{CROSS_SLOT, misplaced};
 use crate::shard::clients::session::{Door, Pause};
 use crate::shard::clients::sweeps::{sweep_kind, swept_slots};
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::task;
 use crate::shard::task::{
     Exec, Local, Queued, Spanning, Task, Transaction, WATCHED_BYTES, Watch, WatchList, Watched,
@@ -61,6 +63,12 @@ impl Dialogue<'_> {
         if let Some(text) = self.slots.refusal_of_any(&self.around.context, &queue) {
             return self.refuse_exec(&discarded(text));
         }
+        if !self.around.context.members.have_collections()
+            && queue.iter().any(|queued| queued.command.is_on_collections())
+        {
+            let why = ClusterError::NoCollections.to_string();
+            return self.refuse_exec(&discarded(why.trim_start_matches("ERR ")));
+        }
         let mut slots = queue.iter().filter_map(|queued| queued.slot);
         if door == Door::Cluster && slots.next().is_some_and(|one| slots.any(|slot| slot != one)) {
             self.say_error(CROSS_SLOT);
@@ -74,7 +82,7 @@ impl Dialogue<'_> {
                     let kind = sweep_kind(&self.around.context, sweep, args).ok()?;
                     Some(Spanning::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
                 }),
-                _ => task::split_queued(queued, self.clients.connections.budget.bytes_max()),
+                _ => Spanning::of_keys(queued, self.clients.connections.budget.bytes_max()),
             }
         });
         exec.selects = transaction.selected;
@@ -109,7 +117,9 @@ impl Dialogue<'_> {
                         reply.error(text);
                     }
                 }
-                Place::Slot(_) | Place::Across(_) if queued.slot.is_none() => {
+                Place::Slot(_) | Place::Across(_)
+                    if queued.slot.is_none() && Spread::of(queued.command).is_none() =>
+                {
                     reply.error(SEVERAL_SLOTS);
                 }
                 _ => reply.raw(&queued.reply),

@@ -36,6 +36,9 @@ pub(crate) enum ClusterError {
     /// A member would misread it.
     #[error("{}", crate::command::databases::OLD_MEMBER)]
     OldMember,
+    /// A member would not know it.
+    #[error("{}", crate::store::collection::Unfit::OldMember)]
+    NoCollections,
     /// A request of so many bytes does not fit into a frame.
     #[error(
         "ERR a request of {0} bytes is longer than the {BODY_BYTES_MAX} that travel between \

@@ -10,11 +10,13 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
+use super::apart::Apart;
 use super::ask::{Ask, command, is_error};
 use super::split::Split;
 use super::sweep::Sweep;
 use super::transaction::{Queued, Watched};
 use super::watch::ask_versions;
+use crate::command::combine::gathering::Spread;
 use crate::command::run::OUT_OF_MEMORY;
 use crate::command::{Failure, Place};
 use crate::lender::Lender;
@@ -37,13 +39,28 @@ enum Step {
 #[derive(Debug)]
 pub(crate) enum Spanning {
     Split(Split),
+    Apart(Apart),
     Sweep(Sweep),
 }
 
 impl Spanning {
+    /// Of a command with keys. If it is cut per slot, it is answered by so many bytes at most.
+    pub(crate) fn of_keys(queued: &Queued, bytes_max: usize) -> Option<Self> {
+        let Queued { command, database, .. } = *queued;
+        with_args(queued, |args| {
+            Some(if let Place::Split(_, merge) = command.place {
+                let lender = Lender::default();
+                Self::Split(Split::new(command, merge, database, args, &lender, bytes_max))
+            } else {
+                Self::Apart(Apart::new(command, Spread::of(command)?, database, args))
+            })
+        })
+    }
+
     fn poll(&mut self) -> Vec<Ask<'static>> {
         match self {
             Self::Split(split) => split.poll(),
+            Self::Apart(apart) => apart.poll(),
             Self::Sweep(sweep) => sweep.poll(),
         }
     }
@@ -51,6 +68,7 @@ impl Spanning {
     fn take(&mut self, part: u32, answer: &[u8]) {
         match self {
             Self::Split(split) => split.take(part, answer),
+            Self::Apart(apart) => apart.take(part, answer),
             Self::Sweep(sweep) => sweep.take(part, answer),
         }
     }
@@ -59,6 +77,7 @@ impl Spanning {
     fn take_reply(&mut self, resp3: bool) -> Option<Vec<u8>> {
         match self {
             Self::Split(split) => split.done().then(|| split.take_reply(resp3)),
+            Self::Apart(apart) => apart.take_reply(),
             Self::Sweep(sweep) => sweep.done().then(|| {
                 let mut bytes = Vec::new();
                 sweep.write(&mut Reply::new(&mut bytes, resp3));
@@ -315,14 +334,4 @@ pub(crate) fn with_args<R>(queued: &Queued, use_args: impl FnOnce(&Args<'_>) -> 
     );
     assert!(parsed.is_ok() && !spans.is_empty(), "a queued command is whole");
     use_args(&Args::new(&queued.body, &spans))
-}
-
-/// The task of a queued command that is cut per slot, and answered by so many bytes at most.
-pub(crate) fn split_queued(queued: &Queued, bytes_max: usize) -> Option<Spanning> {
-    let Place::Split(_, merge) = queued.command.place else { return None };
-    let lender = Lender::default();
-    let split = |args: &Args<'_>| {
-        Split::new(queued.command, merge, queued.database, args, &lender, bytes_max)
-    };
-    Some(Spanning::Split(with_args(queued, split)))
 }

@@ -3,9 +3,12 @@
 //! A task never waits by itself: it is asked what to ask next ([`Task::poll`]), told each answer
 //! ([`Task::take`]), and writes its reply once it is done.
 
+mod apart;
 mod ask;
 mod cursor;
 mod exec;
+mod gather;
+mod in_turn;
 mod one;
 mod shards;
 mod split;
@@ -14,11 +17,12 @@ mod texts;
 mod transaction;
 mod watch;
 
+pub(crate) use apart::Apart;
 pub(crate) use ask::Ask;
 #[cfg(test)]
 pub(crate) use ask::command;
 pub(crate) use cursor::Cursor;
-pub(crate) use exec::{Exec, Local, Spanning, split_queued, with_args};
+pub(crate) use exec::{Exec, Local, Spanning, with_args};
 pub(crate) use one::{One, Question};
 pub(crate) use shards::{Form, Shards};
 pub(crate) use split::Split;
@@ -35,6 +39,7 @@ use crate::resp::Reply;
 #[derive(Debug)]
 pub(crate) enum Task {
     Split(Split),
+    Apart(Apart),
     Sweep(Sweep),
     Exec(Exec),
     Watch(Watch),
@@ -48,6 +53,7 @@ impl Task {
     pub(crate) fn poll(&mut self) -> Vec<Ask<'static>> {
         match self {
             Self::Split(split) => split.poll(),
+            Self::Apart(apart) => apart.poll(),
             Self::Sweep(sweep) => sweep.poll(),
             Self::Exec(exec) => exec.poll(),
             Self::Watch(watch) => watch.poll(),
@@ -62,7 +68,7 @@ impl Task {
         match self {
             Self::Split(split) => split.begin_turn(),
             Self::Exec(exec) => exec.begin_turn(),
-            Self::Sweep(_) | Self::Watch(_) | Self::Shards(_) | Self::One(_) | Self::Texts(_) => {}
+            _ => {}
         }
     }
 
@@ -72,9 +78,7 @@ impl Task {
         match self {
             Self::Split(split) => split.rests(),
             Self::Exec(exec) => exec.rests(),
-            Self::Sweep(_) | Self::Watch(_) | Self::Shards(_) | Self::One(_) | Self::Texts(_) => {
-                false
-            }
+            _ => false,
         }
     }
 
@@ -82,6 +86,7 @@ impl Task {
     pub(crate) fn writes(&self) -> bool {
         match self {
             Self::Split(split) => split.writes(),
+            Self::Apart(apart) => apart.writes(),
             Self::Sweep(sweep) => sweep.writes(),
             Self::Exec(exec) => exec.writes(),
             Self::Watch(_) | Self::Shards(_) | Self::One(_) | Self::Texts(_) => false,
@@ -104,6 +109,7 @@ impl Task {
     pub(crate) fn take(&mut self, part: u32, answer: &[u8]) {
         match self {
             Self::Split(split) => split.take(part, answer),
+            Self::Apart(apart) => apart.take(part, answer),
             Self::Sweep(sweep) => sweep.take(part, answer),
             Self::Exec(exec) => exec.take(part, answer),
             Self::Watch(watch) => watch.take(part, answer),
@@ -117,6 +123,7 @@ impl Task {
     pub(crate) fn done(&self) -> bool {
         match self {
             Self::Split(split) => split.done(),
+            Self::Apart(apart) => apart.done(),
             Self::Sweep(sweep) => sweep.done(),
             Self::Exec(exec) => exec.done(),
             Self::Watch(watch) => watch.done(),
@@ -133,6 +140,7 @@ impl Task {
         match self {
             // It may be most of the memory that there is.
             Self::Split(split) => return split.take_reply(resp3),
+            Self::Apart(apart) => return apart.take_reply().unwrap_or_default(),
             Self::Sweep(sweep) => sweep.write(reply),
             Self::Exec(exec) => exec.write(reply),
             Self::Watch(watch) => watch.write(reply),

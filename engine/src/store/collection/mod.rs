@@ -23,4 +23,5 @@ pub use kind::{Kind, Unfit};
 pub(super) use large::Large;
 pub(super) use owned::Form;
 pub use owned::OwnedCollection;
+pub(crate) use small::PACKED_BYTES_MAX;
 pub use view::Collection;

@@ -10,7 +10,7 @@ use super::kind::Kind;
 use super::operation::Operation;
 
 /// Bytes of a small collection at most: each change copies them.
-const BYTES_MAX: usize = 4 << 10;
+pub(crate) const PACKED_BYTES_MAX: usize = 4 << 10;
 
 const HEAD_BYTES: usize = 2;
 
@@ -53,7 +53,7 @@ pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
     let gone = start..start + Run(&packed[start..]).bytes_of(count);
     let len = len - count + usize::from(new.is_some());
     if len > PACKED_ELEMENTS_MAX
-        || packed.len() - gone.len() + new.map_or(0, Element::bytes) > BYTES_MAX
+        || packed.len() - gone.len() + new.map_or(0, Element::bytes) > PACKED_BYTES_MAX
     {
         return false;
     }

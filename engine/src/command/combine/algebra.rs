@@ -1,0 +1,120 @@
+//! Intersection, union and difference, of sets and of sorted sets alike.
+
+use std::collections::BTreeMap;
+
+use crate::store::collection::{Collection, Element, Kind};
+
+/// A name and its score.
+pub(super) type Member<'a> = (&'a [u8], f64);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Operator {
+    Intersection,
+    Union,
+    Difference,
+}
+
+/// What a member gets of the scores that it has in several sources.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+/// A source, and what its scores are multiplied by. A member of a set has the score 1.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Term<'a> {
+    source: Collection<'a>,
+    pub(super) weight: f64,
+}
+
+/// One source at least.
+#[derive(Debug)]
+pub(super) struct Formula<'a> {
+    pub(super) terms: Vec<Term<'a>>,
+    pub(super) aggregate: Aggregate,
+}
+
+impl<'a> Formula<'a> {
+    pub(super) fn new(sources: Vec<Collection<'a>>) -> Self {
+        let terms = sources.into_iter().map(|source| Term { source, weight: 1.0 }).collect();
+        Self { terms, aggregate: Aggregate::Sum }
+    }
+
+    /// The members of the result, in any order.
+    pub(super) fn members(self, operator: Operator) -> Vec<Member<'a>> {
+        match operator {
+            Operator::Intersection => self.intersection().collect(),
+            Operator::Union => self.union(),
+            Operator::Difference => self.difference(),
+        }
+    }
+
+    /// Takes as long as the smallest source, or as far as it is read.
+    pub(super) fn intersection(self) -> impl Iterator<Item = Member<'a>> {
+        let Self { terms, aggregate } = self.smallest_first();
+        terms[0].members().filter_map(move |(name, first)| {
+            let join = |score, term: &Term<'_>| Some(aggregate.join(score, term.score(name)?));
+            Some((name, terms[1..].iter().try_fold(first, join)?))
+        })
+    }
+
+    fn union(self) -> Vec<Member<'a>> {
+        let Self { terms, aggregate } = self.smallest_first();
+        let mut all = BTreeMap::new();
+        for (name, score) in terms.into_iter().flat_map(Term::members) {
+            all.entry(name).and_modify(|old| *old = aggregate.join(*old, score)).or_insert(score);
+        }
+        all.into_iter().collect()
+    }
+
+    fn difference(self) -> Vec<Member<'a>> {
+        let mut left: BTreeMap<_, _> = self.terms[0].members().collect();
+        for Term { source, .. } in &self.terms[1..] {
+            // Whichever is smaller is walked.
+            if source.len() < left.len() {
+                source.iter().for_each(|element| _ = left.remove(element.name));
+            } else {
+                left.retain(|name, _| source.get(name).is_none());
+            }
+        }
+        left.into_iter().collect()
+    }
+
+    /// The order in which Redis adds scores up, on which their last digits depend.
+    fn smallest_first(mut self) -> Self {
+        self.terms.sort_by_key(|term| term.source.len());
+        self
+    }
+}
+
+impl<'a> Term<'a> {
+    fn members(self) -> impl Iterator<Item = Member<'a>> {
+        self.source.iter().map(move |element| (element.name, or_zero(self.weighted(element))))
+    }
+
+    fn score(self, name: &[u8]) -> Option<f64> {
+        self.source.get(name).map(|value| self.weighted(Element { name, value }))
+    }
+
+    fn weighted(self, element: Element<'_>) -> f64 {
+        if self.source.kind() == Kind::Set { self.weight } else { self.weight * element.score() }
+    }
+}
+
+impl Aggregate {
+    fn join(self, score: f64, next: f64) -> f64 {
+        match self {
+            Self::Sum => or_zero(score + next),
+            Self::Min if next < score => next,
+            Self::Max if next > score => next,
+            Self::Min | Self::Max => score,
+        }
+    }
+}
+
+/// Infinity times zero, and the sum of both infinities, count as zero.
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}

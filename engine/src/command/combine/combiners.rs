@@ -1,0 +1,45 @@
+//! Which function does what a name says, wherever the keys lie.
+
+use super::algebra::Operator::{Difference, Intersection, Union};
+use super::operands::Operands;
+use super::refusal::{Outcome, Refusal, or_refuse};
+use super::{sets, sort, sorted_sets};
+use crate::command::collections::arguments::is;
+use crate::keyspace::Keyspace;
+use crate::resp::{Args, Reply};
+
+type Combiner = fn(&mut Operands<'_, '_>, &mut Reply<'_>) -> Outcome;
+
+const COMBINERS: &[(&str, Combiner)] = &[
+    ("sinter", |operands, reply| sets::tell(Intersection, operands, reply)),
+    ("sunion", |operands, reply| sets::tell(Union, operands, reply)),
+    ("sdiff", |operands, reply| sets::tell(Difference, operands, reply)),
+    ("sintercard", sets::count),
+    ("sinterstore", |operands, reply| sets::store(Intersection, operands, reply)),
+    ("sunionstore", |operands, reply| sets::store(Union, operands, reply)),
+    ("sdiffstore", |operands, reply| sets::store(Difference, operands, reply)),
+    ("zinter", |operands, reply| sorted_sets::tell(Intersection, operands, reply)),
+    ("zunion", |operands, reply| sorted_sets::tell(Union, operands, reply)),
+    ("zdiff", |operands, reply| sorted_sets::tell(Difference, operands, reply)),
+    ("zintercard", sorted_sets::count),
+    ("zinterstore", |operands, reply| sorted_sets::store(Intersection, operands, reply)),
+    ("zunionstore", |operands, reply| sorted_sets::store(Union, operands, reply)),
+    ("zdiffstore", |operands, reply| sorted_sets::store(Difference, operands, reply)),
+    ("zrangestore", sorted_sets::store_range),
+    ("sort", sort::sort),
+    ("sort_ro", sort::sort),
+];
+
+pub(super) fn named(name: &[u8]) -> Option<Combiner> {
+    COMBINERS.iter().find(|(known, _)| is(name, known)).map(|(_, combiner)| *combiner)
+}
+
+/// Executes a command that has as many arguments as its row asks for.
+pub(super) fn run(mut operands: Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    named(operands.args.get(0)).ok_or(Refusal::Malformed)?(&mut operands, reply)
+}
+
+/// The handler of each of them, for keys of one slot.
+pub(super) fn in_slot(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    or_refuse(reply, |reply| run(Operands::new(*args, keyspace), reply));
+}

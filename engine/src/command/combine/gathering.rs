@@ -1,0 +1,145 @@
+//! The part that each slot has in a command whose keys lie in several.
+//!
+//! The shard of the client asks for the sources with `GATHER.GET`, and sends them with the command
+//! to one slot, whose own sources stay where they are. If the destination is there, that is
+//! `GATHER.STORE`. Else it is `GATHER.READ`, and `GATHER.PUT` takes a result to its destination.
+
+use super::combiners;
+use super::operands::{ANY_SET, Operands};
+use super::parcel::{Load, pack, unpack};
+use super::refusal::{Outcome, Refusal, or_refuse};
+use super::rows::ROWS;
+use crate::command::collections::arguments::{is, natural};
+use crate::command::key_spec::KeySpec;
+use crate::command::spec::Command;
+use crate::keyspace::Keyspace;
+use crate::resp::{Args, Reply};
+
+/// How a command is executed whose keys lie in several slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Spread {
+    /// Its sources are brought together.
+    Gathered,
+    /// Key after key, until one gives something.
+    InTurn,
+}
+
+impl Spread {
+    /// `None` for a command that is none of these.
+    pub(crate) fn of(command: &Command) -> Option<Self> {
+        match command.name {
+            "lmpop" | "zmpop" => Some(Self::InTurn),
+            name => combiners::named(name.as_bytes()).map(|_| Self::Gathered),
+        }
+    }
+}
+
+/// The index of the key that a gathered command replaces.
+pub(crate) fn destination(command: &Command, args: &Args<'_>) -> Option<usize> {
+    let is_second = command.keys == KeySpec::ONE_AND_STORE;
+    command.keys(args).nth(is_second.into()).filter(|_| command.is_write())
+}
+
+/// `GATHER.GET elements bytes key [key ...]`: the number of their elements, then each key and its
+/// parcel. They are refused if they are more than is stated.
+pub(in crate::command) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    or_refuse(reply, |reply| {
+        let mut room = Load { elements: number(args, 1)?, bytes: number(args, 2)? };
+        let mut operands = Operands::new(*args, keyspace);
+        let (sources, _) = operands.sources(3..args.len(), ANY_SET)?;
+        reply.array(1 + 2 * sources.len());
+        reply.integer(sources.iter().map(|source| source.len() as i64).sum());
+        for (key, source) in args.iter().skip(3).zip(sources) {
+            reply.bulk(key);
+            reply.bulk(&pack(source, &mut room)?);
+        }
+        Ok(())
+    });
+}
+
+/// `GATHER.READ count [key parcel ...] command ...`
+pub(in crate::command) fn read(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    or_refuse(reply, |reply| run(false, args, keyspace, reply));
+}
+
+/// `GATHER.STORE count [key parcel ...] command ...`
+pub(in crate::command) fn store(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    or_refuse(reply, |reply| run(true, args, keyspace, reply));
+}
+
+/// `GATHER.PUT key parcel`: the number of its elements.
+pub(in crate::command) fn put(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    or_refuse(reply, |reply| {
+        let result = unpack(args.get(2), keyspace)?;
+        Operands::new(*args, keyspace).store(args.get(1), result, reply)
+    });
+}
+
+fn run(
+    stores: bool,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let name = 2 + 2 * number(args, 1)?.min(args.len());
+    let is_called = |row: &Command| is(args.get(name), row.name) && row.arity_ok(args.len() - name);
+    if name >= args.len() || !ROWS.iter().any(is_called) {
+        return Err(Refusal::Malformed);
+    }
+    let unpacked = |index| Ok((args.get(index), unpack(args.get(index + 1), keyspace)?));
+    let brought = (2..name).step_by(2).map(unpacked).collect::<Result<_, Refusal>>()?;
+    combiners::run(Operands { args: args.starting_at(name), keyspace, brought, stores }, reply)
+}
+
+fn number(args: &Args<'_>, index: usize) -> Result<usize, Refusal> {
+    natural(args.get(index)).ok_or(Refusal::Malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::{ClusterId, Version};
+    use piccolo_schema::time::UnixMillis;
+
+    use super::*;
+    use crate::command::spec::Handler;
+    use crate::resp::{Limits, Parser};
+    use crate::store::{KeyHasher, Tables};
+
+    fn told(tables: &mut Tables, handler: Handler, line: &str) -> String {
+        let (line, mut spans, mut out) = (format!("{line}\n").into_bytes(), Vec::new(), Vec::new());
+        Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
+        let (hasher, version) = (KeyHasher::new(ClusterId(7)), Version::unpacked(1 << 40));
+        let keyspace = &mut Keyspace::new(tables, hasher, UnixMillis(1), version, None);
+        handler(&Args::new(&line, &spans), keyspace, &mut Reply::new(&mut out, false));
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn a_parcel_leaves_only_if_there_is_room_for_its_elements_and_its_bytes() {
+        let (tables, parcel) = (&mut Tables::new(), "\x03\x01\x02a\x01\x02b");
+        assert_eq!(told(tables, put, &format!("put k {parcel}")), ":2\r\n");
+        assert!(told(tables, get, "get 2 7 k").ends_with(&format!("{parcel}\r\n")));
+        for line in ["get 1 7 k", "get 2 6 k", "get 2 3 k", "get 3 99 k k"] {
+            assert_eq!(told(tables, get, line).as_bytes(), Load::refusal(), "{line}");
+        }
+    }
+
+    #[test]
+    fn what_no_shard_would_ask_is_refused() {
+        let counts = ["x sinter a", "1 sinter a", "9223372036854775807 sinter a"];
+        let commands = ["0 get a", "0 zrangestore a", "0 lmpop 1 a left"];
+        let parcels = ["1 a x sinter a", "1 a \x03\x01\x08a sinter a"];
+        for line in [&counts[..], &commands, &parcels].concat() {
+            let said = told(&mut Tables::new(), store, &format!("store {line}"));
+            assert_eq!(said, "-ERR malformed request\r\n", "{line}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Why collections are not combined, in the words of Redis where it has any.
+
+use crate::command::bad_argument::BadArgument;
+use crate::resp::Reply;
+use crate::store::collection::Unfit;
+
+/// It has replied, or has changed nothing.
+pub(super) type Outcome = Result<(), Refusal>;
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(transparent)]
+    Argument(#[from] BadArgument),
+    #[error(transparent)]
+    Unfit(#[from] Unfit),
+    /// What the argument is called.
+    #[error("ERR {0} should be greater than 0")]
+    NotPositive(&'static str),
+    /// For the command named.
+    #[error("ERR at least 1 input key is needed for '{0}' command")]
+    NoKeys(String),
+    #[error("ERR Number of keys can't be greater than number of args")]
+    TooFewKeys,
+    #[error("ERR LIMIT can't be negative")]
+    Limit,
+    #[error("ERR weight value is not a float")]
+    Weight,
+    #[error("ERR One or more scores can't be converted into double")]
+    NoNumber,
+    #[error(
+        "CROSSSLOT A pattern of BY or GET names keys outside the slot of the sorted key: give them \
+         its {{hashtag}}, or use one of the databases 16 to 31, each of which is one slot"
+    )]
+    Pattern,
+    #[error("ERR the patterns of GET find more than 64 MiB: ask for a part with LIMIT")]
+    FoundTooMuch,
+    #[error(
+        "CROSSSLOT More than 250000 elements or 16 MiB would travel between slots: give the keys \
+         one {{hashtag}}, or use one of the databases 16 to 31, each of which is one slot"
+    )]
+    TooHeavy,
+    /// No shard asks so.
+    #[error("ERR malformed request")]
+    Malformed,
+}
+
+pub(super) const SYNTAX: Refusal = Refusal::Argument(BadArgument::Syntax);
+
+/// Has `run` reply, or replies its refusal in place of what it has begun.
+pub(super) fn or_refuse(reply: &mut Reply<'_>, run: impl FnOnce(&mut Reply<'_>) -> Outcome) {
+    let start = reply.written();
+    if let Err(refusal) = run(reply) {
+        reply.take_back(start);
+        reply.error(&refusal.to_string());
+    }
+}

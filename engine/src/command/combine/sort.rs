@@ -1,0 +1,188 @@
+//! SORT and `SORT_RO`.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+
+use super::operands::Operands;
+use super::pattern::Pattern;
+use super::refusal::{Outcome, Refusal, SYNTAX};
+use crate::command::bad_argument::integer;
+use crate::command::collections::arguments::is;
+use crate::command::collections::listing::count_fitting;
+use crate::command::collections::score;
+use crate::keyspace::Keyspace;
+use crate::resp::reply::bulk_bytes;
+use crate::resp::{Args, Reply};
+use crate::store::collection::{Collection, Element, Kind};
+
+/// Bytes that the patterns of GET may find: a short command can name one long value many times.
+const FOUND_BYTES_MAX: usize = VALUE_BYTES_MAX;
+
+/// `[BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`
+struct Options<'a> {
+    /// `None` if the elements stay in their order.
+    by: Option<Pattern<'a>>,
+    offset: usize,
+    count: usize,
+    gets: Vec<Pattern<'a>>,
+    is_descending: bool,
+    is_alpha: bool,
+    destination: Option<&'a [u8]>,
+}
+
+/// What an element is sorted by.
+#[derive(PartialEq, PartialOrd)]
+enum Weight<'a> {
+    /// Where numbers are equal, the elements themselves decide.
+    Number(f64, &'a [u8]),
+    Text(Option<&'a [u8]>),
+}
+
+pub(super) fn sort(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    let mut options = Options::parse(&operands.args)?;
+    let slot = operands.keyspace.database().home(operands.args.get(1));
+    let (sources, _) = operands.sources(1..2, &[Kind::List, Kind::Set, Kind::SortedSet])?;
+    options.suit(sources[0].kind());
+    // Copied, since looking another key up may delete it, and so move this one.
+    let copies = options.candidates(sources[0]);
+    let (mut elements, keyspace): (Vec<_>, _) =
+        (copies.iter().map(Vec::as_slice).collect(), &mut *operands.keyspace);
+    if let Some(by) = options.by {
+        by.prepare(elements.iter().copied(), slot, keyspace)?;
+        elements = options.sorted(&elements, by, keyspace)?;
+    }
+    let mut bytes = 0;
+    for get in &options.gets {
+        get.prepare(elements.iter().copied(), slot, keyspace)?;
+        bytes += elements.iter().map(|it| told_bytes(get.find(it, keyspace))).sum::<usize>();
+        if bytes > FOUND_BYTES_MAX {
+            return Err(Refusal::FoundTooMuch);
+        }
+    }
+    let (gets, keyspace) = (options.told(), &*keyspace);
+    let found = elements.iter().flat_map(|it| gets.iter().map(|get| get.find(it, keyspace)));
+    let Some(destination) = options.destination else { return tell(found, reply) };
+    let (result, ()) = keyspace.build(Kind::List, |editor| {
+        found
+            .enumerate()
+            .for_each(|(index, value)| editor.insert(index, value.unwrap_or_default()));
+    });
+    operands.store(destination, result, reply)
+}
+
+fn tell<'a>(
+    found: impl Iterator<Item = Option<&'a [u8]>> + Clone,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    reply.array(count_fitting(found.clone().map(told_bytes), reply)?);
+    for value in found {
+        match value {
+            Some(value) => reply.bulk(value),
+            None => reply.null(),
+        }
+    }
+    Ok(())
+}
+
+fn told_bytes(value: Option<&[u8]>) -> usize {
+    bulk_bytes(value.unwrap_or_default().len())
+}
+
+impl<'a> Options<'a> {
+    const NONE: Self = Self {
+        by: Some(Pattern::Itself),
+        offset: 0,
+        count: usize::MAX,
+        gets: Vec::new(),
+        is_descending: false,
+        is_alpha: false,
+        destination: None,
+    };
+
+    fn parse(args: &Args<'a>) -> Result<Self, Refusal> {
+        let (mut said, mut words) = (Self::NONE, args.iter().skip(2));
+        while let Some(option) = words.next() {
+            let mut next = || words.next().ok_or(SYNTAX);
+            if is(option, "asc") || is(option, "desc") {
+                said.is_descending = is(option, "desc");
+            } else if is(option, "alpha") {
+                said.is_alpha = true;
+            } else if is(option, "limit") {
+                let (offset, count) = (next()?, next()?);
+                said.offset = integer(offset)?.try_into().unwrap_or(0);
+                said.count = integer(count)?.try_into().unwrap_or(usize::MAX);
+            } else if is(option, "by") {
+                let by = Pattern::parse(next()?);
+                said.by = said.by.and(matches!(by, Pattern::Key { .. }).then_some(by));
+            } else if is(option, "get") {
+                said.gets.push(Pattern::parse(next()?));
+            } else if is(option, "store") && is(args.get(0), "sort") {
+                said.destination = Some(next()?);
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(said)
+    }
+
+    /// A set has no order to keep or to reverse, so what is stored of it is sorted as text.
+    fn suit(&mut self, kind: Kind) {
+        match (kind, self.by, self.destination) {
+            (Kind::Set, None, Some(_)) => (self.by, self.is_alpha) = (Some(Pattern::Itself), true),
+            (Kind::Set, None, None) => self.is_descending = false,
+            _ => {}
+        }
+    }
+
+    /// What is told of each element.
+    fn told(&self) -> &[Pattern<'a>] {
+        if self.gets.is_empty() { &[Pattern::Itself] } else { &self.gets }
+    }
+
+    /// What LIMIT leaves of so many.
+    fn window(&self, len: usize) -> Range<usize> {
+        self.offset.min(len)..self.offset.saturating_add(self.count).min(len)
+    }
+
+    /// All elements if they are to be sorted; else those that are asked for.
+    fn candidates(&self, source: Collection<'_>) -> Vec<Vec<u8>> {
+        let (len, copy) = (source.len(), |element: Element<'_>| element.name.to_vec());
+        let Range { start, end } = self.window(len);
+        match (self.by, self.is_descending) {
+            (Some(_), _) => source.iter().map(copy).collect(),
+            (None, false) => source.range(start..end).map(copy).collect(),
+            (None, true) => source.range_back(len - end..len - start).map(copy).collect(),
+        }
+    }
+
+    /// The elements that are asked for, in their order.
+    fn sorted<'e>(
+        &self,
+        elements: &[&'e [u8]],
+        by: Pattern<'_>,
+        keyspace: &Keyspace<'_>,
+    ) -> Result<Vec<&'e [u8]>, Refusal> {
+        let weighed = elements.iter().map(|it| Ok((self.weight(it, by.find(it, keyspace))?, *it)));
+        let mut weighed = weighed.collect::<Result<Vec<_>, Refusal>>()?;
+        weighed.sort_by(|(one, _), (other, _)| {
+            let order = one.partial_cmp(other).unwrap_or(Ordering::Equal);
+            if self.is_descending { order.reverse() } else { order }
+        });
+        Ok(weighed[self.window(elements.len())].iter().map(|(_, element)| *element).collect())
+    }
+
+    fn weight<'v>(
+        &self,
+        element: &'v [u8],
+        value: Option<&'v [u8]>,
+    ) -> Result<Weight<'v>, Refusal> {
+        let number = match value {
+            _ if self.is_alpha => return Ok(Weight::Text(value)),
+            None | Some([]) => 0.0,
+            Some(text) => score::parse(text.trim_ascii_start()).ok_or(Refusal::NoNumber)?,
+        };
+        Ok(Weight::Number(number, element))
+    }
+}

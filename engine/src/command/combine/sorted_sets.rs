@@ -1,0 +1,120 @@
+//! ZINTER, ZUNION, ZDIFF, their forms that count or store, and ZRANGESTORE.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use super::algebra::Aggregate::{Max, Min, Sum};
+use super::algebra::{Formula, Member, Operator};
+use super::counts::limit;
+use super::operands::{ANY_SET, Operands};
+use super::refusal::{Outcome, Refusal, SYNTAX};
+use crate::command::bad_argument::integer;
+use crate::command::collections::arguments::{is, one_of};
+use crate::command::collections::listing::Form;
+use crate::command::collections::score;
+use crate::command::collections::selection::Selection;
+use crate::command::key_spec::counted;
+use crate::keyspace::Keyspace;
+use crate::resp::{Args, Reply};
+use crate::store::collection::{Collection, Element, Kind, OwnedCollection};
+
+/// `numkeys key [key ...] [options]`
+pub(super) fn tell(
+    operator: Operator,
+    operands: &mut Operands<'_, '_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let (args, mut form) = (operands.args, Form::NAMES);
+    let keys = keys(&args, 1)?;
+    let options = args.iter().skip(keys.end);
+    let (sources, _) = operands.sources(keys, ANY_SET)?;
+    let members = combined(operator, sources, options, Some(&mut form))?;
+    let packed: Vec<_> =
+        members.into_iter().map(|(name, score)| (name, score.to_be_bytes())).collect();
+    Ok(form.write(packed.iter().map(|(name, value)| Element { name, value }), reply)?)
+}
+
+/// `destination numkeys key [key ...] [options]`
+pub(super) fn store(
+    operator: Operator,
+    operands: &mut Operands<'_, '_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let args = operands.args;
+    let keys = keys(&args, 2)?;
+    let options = args.iter().skip(keys.end);
+    let (sources, keyspace) = operands.sources(keys, ANY_SET)?;
+    let result = built(combined(operator, sources, options, None)?.into_iter(), keyspace);
+    operands.store(args.get(1), result, reply)
+}
+
+/// `numkeys key [key ...] [LIMIT count]`
+pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    let args = operands.args;
+    let keys = keys(&args, 1)?;
+    let options = args.iter().skip(keys.end);
+    let (sources, _) = operands.sources(keys, ANY_SET)?;
+    reply.integer(Formula::new(sources).intersection().take(limit(options)?).count() as i64);
+    Ok(())
+}
+
+/// `destination source start stop [options]`
+pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    let selection = Selection::for_store(&operands.args)?;
+    let (sources, keyspace) = operands.sources(2..3, &[Kind::SortedSet])?;
+    let range = sources[0].range(selection.ranks(sources[0]));
+    let result = built(range.map(|element| (element.name, element.score())), keyspace);
+    operands.store(operands.args.get(1), result, reply)
+}
+
+/// The indices of the keys behind the count at `index`.
+fn keys(args: &Args<'_>, index: usize) -> Result<Range<usize>, Refusal> {
+    if integer(args.get(index))? < 1 {
+        return Err(Refusal::NoKeys(String::from_utf8_lossy(args.get(0)).to_lowercase()));
+    }
+    counted(args, index).ok_or(SYNTAX)
+}
+
+/// The result in its order, by `[WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`. The
+/// last is for a command whose reply has a `form`.
+fn combined<'a, 'w>(
+    operator: Operator,
+    sources: Vec<Collection<'a>>,
+    mut options: impl ExactSizeIterator<Item = &'w [u8]>,
+    mut form: Option<&mut Form>,
+) -> Result<Vec<Member<'a>>, Refusal> {
+    let (mut formula, joins) = (Formula::new(sources), operator != Operator::Difference);
+    while let Some(option) = options.next() {
+        if joins && is(option, "weights") && options.len() >= formula.terms.len() {
+            for (term, word) in formula.terms.iter_mut().zip(&mut options) {
+                term.weight = score::parse(word).ok_or(Refusal::Weight)?;
+            }
+        } else if joins && is(option, "aggregate") {
+            let word = options.next().ok_or(SYNTAX)?;
+            formula.aggregate = one_of(word, [("sum", Sum), ("min", Min), ("max", Max)])?;
+        } else if is(option, "withscores")
+            && let Some(form) = &mut form
+        {
+            **form = Form::SCORED;
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    let mut members = formula.members(operator);
+    members.sort_unstable_by(|(one, its), (other, others)| {
+        (its, one).partial_cmp(&(others, other)).unwrap_or(Ordering::Equal)
+    });
+    Ok(members)
+}
+
+fn built<'a>(
+    members: impl Iterator<Item = Member<'a>>,
+    keyspace: &Keyspace<'_>,
+) -> OwnedCollection {
+    let (result, ()) = keyspace.build(Kind::SortedSet, |editor| {
+        for (name, score) in members {
+            editor.set_score(name, score);
+        }
+    });
+    result
+}

@@ -1,0 +1,45 @@
+//! LMPOP and ZMPOP on keys of several slots: each key is asked by itself, until one gives something.
+
+use std::ops::Range;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::link::RequestKind;
+
+use super::ask::{Ask, command, is_error};
+use crate::command::key_spec::counted;
+use crate::resp::{OwnedArgs, value};
+
+/// A pop under way.
+#[derive(Debug)]
+pub(crate) struct InTurn {
+    args: OwnedArgs,
+    database: Database,
+    /// Indices of the keys that were not asked yet. The options follow them.
+    keys: Range<usize>,
+    is_asking: bool,
+}
+
+impl InTurn {
+    pub(super) fn new(database: Database, args: OwnedArgs) -> Self {
+        let keys = counted(&args.args(), 1).expect("behind a wrong count is one key, in one slot");
+        Self { args, database, keys, is_asking: false }
+    }
+
+    pub(super) fn poll(&mut self) -> Option<Ask<'static>> {
+        if std::mem::replace(&mut self.is_asking, true) {
+            return None;
+        }
+        let (args, database) = (self.args.args(), self.database);
+        let key = args.get(self.keys.next()?);
+        let mut words = vec![args.get(0), b"1", key];
+        words.extend((self.keys.end..args.len()).map(|index| args.get(index)));
+        let (slot, body) = (database.home(key), command(&words).into());
+        Some(Ask { part: 0, slot, database, kind: RequestKind::Command, write: true, body })
+    }
+
+    /// Takes in an answer. Returns whether that is the reply.
+    pub(super) fn take(&mut self, answer: &[u8]) -> bool {
+        self.is_asking = false;
+        self.keys.is_empty() || is_error(answer) || value::array_items(answer).is_some()
+    }
+}
