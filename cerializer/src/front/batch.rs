@@ -37,7 +37,7 @@ struct Results<'a> {
 
 impl Service {
     pub(super) async fn batch(&self, mut request: Request<Inbound>) -> Result<Reply, Problem> {
-        let database = route::database(request.uri().path()).map_err(Problem::bad_request)?;
+        let database = route::database(request.uri().path())?;
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
         let body = self.document(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
         let operations = item::batch(database, &body)?;

@@ -21,7 +21,7 @@ impl Service {
         shape: Shape,
         mut request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
-        let database = route::database(request.uri().path()).map_err(Problem::bad_request)?;
+        let database = route::database(request.uri().path())?;
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
         let bytes_max = DOCUMENT_BYTES_MAX.min(self.body_bytes_max as usize);
         let body = self.document(request.body_mut(), bytes_max).await?;

@@ -44,7 +44,7 @@ impl Service {
         self: &Rc<Self>,
         asked: &Request<Inbound>,
     ) -> Result<Reply, Problem> {
-        let database = route::database(asked.uri().path()).map_err(Problem::bad_request)?;
+        let database = route::database(asked.uri().path())?;
         let [prefix] =
             query::parse(asked.uri().query(), ["prefix"]).map_err(Problem::bad_request)?;
         let (client, lines) = mpsc::channel(1);

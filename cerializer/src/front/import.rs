@@ -55,7 +55,7 @@ impl Counts {
 
 impl Service {
     pub(super) async fn import(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
-        let database = route::database(request.uri().path()).map_err(Problem::bad_request)?;
+        let database = route::database(request.uri().path())?;
         let parameters = query::parse(request.uri().query(), ["existing"]);
         let [existing] = parameters.map_err(Problem::bad_request)?;
         let keep_existing = match existing.as_deref() {

@@ -56,7 +56,7 @@ struct Member {
 
 impl Service {
     pub(super) async fn keys(&self, uri: &Uri) -> Result<Reply, Problem> {
-        let database = route::database(uri.path()).map_err(Problem::bad_request)?;
+        let database = route::database(uri.path())?;
         let (prefix, limit, mut cursor) = page_of(uri.query()).map_err(bad)?;
         let began = stopwatch();
         let (mut found, mut bytes, mut longest) = (Vec::new(), 0, KEY_BYTES_GUESS);

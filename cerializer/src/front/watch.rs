@@ -30,7 +30,7 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 impl Service {
     pub(super) async fn watch(&self, asked: &Request<Inbound>) -> Result<Reply, Problem> {
-        let database = route::database(asked.uri().path()).map_err(Problem::bad_request)?;
+        let database = route::database(asked.uri().path())?;
         let [prefix, after, span, _] =
             query::parse(asked.uri().query(), ["prefix", "after", "for", "token"])
                 .map_err(Problem::bad_request)?;

@@ -8,6 +8,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::percent::{self, BadPercent};
+use super::problem::Problem;
 use crate::key::OwnedKey;
 
 /// A path that is served.
@@ -197,8 +198,9 @@ pub fn in_database(route: Route, database: impl Display) -> String {
 /// # Errors
 ///
 /// There is no such one.
-pub fn database(path: &str) -> Result<Database, BadKey> {
-    database_and_rest(path).map_or(Ok(Database::FIRST), |(database, _)| numbered(database))
+pub fn database(path: &str) -> Result<Database, Problem> {
+    let Some((database, _)) = database_and_rest(path) else { return Ok(Database::FIRST) };
+    numbered(database).map_err(Problem::bad_request)
 }
 
 /// As they are written, if it is a path of [`Route::Kv`].
