@@ -45,7 +45,7 @@ fn description() -> Value {
     let mut all: Value = toml::from_str(SOURCE).expect("a test has read this constant");
     all["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     for route in Route::OF_DATABASES {
-        let path = route::in_database(route, "{database}");
+        let path = route::in_database(route);
         all["paths"][path] = in_database(all["paths"][route.template()].clone());
     }
     let command = json!({ "post": all["paths"][Route::Root.template()]["post"] });

@@ -1,7 +1,5 @@
 //! Which path is what.
 
-use std::fmt::Display;
-
 use bytes::Bytes;
 use hyper::Method;
 use piccolo_schema::database::Database;
@@ -189,8 +187,8 @@ fn numbered(database: &str) -> Result<Database, BadKey> {
 }
 
 /// The template of one of [`Route::OF_DATABASES`], with a database in it.
-pub fn in_database(route: Route, database: impl Display) -> String {
-    format!("/v1/db/{database}{}", route.template().trim_start_matches("/v1"))
+pub fn in_database(route: Route) -> String {
+    format!("{}{}", Route::Command.template(), route.template().trim_start_matches("/v1"))
 }
 
 /// The database that `path` names, or else the first.
