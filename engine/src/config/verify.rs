@@ -35,9 +35,7 @@ const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 impl Config {
     /// Checks `settings` and fills in what they leave out.
     pub(super) fn of(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
-        is_complete(&settings)?;
-        let start = start(&settings.start)?;
-        let disk = disk(&settings)?;
+        let (start, disk) = essentials(&settings)?;
         if settings.requirepass.as_ref().is_some_and(String::is_empty) {
             return Err(ConfigError::EmptyPassword);
         }
@@ -101,15 +99,16 @@ impl Config {
     }
 }
 
-/// Names all flags that are missing at once.
-fn is_complete(settings: &Settings) -> Result<(), ConfigError> {
-    let mut errors = Vec::from_iter(start(&settings.start).err());
-    errors.extend(disk(settings).err());
+/// How the node starts, and its disk. An error names all flags that are missing at once.
+fn essentials(settings: &Settings) -> Result<(Start, Option<DiskSettings>), ConfigError> {
+    let mut errors = Vec::new();
+    let start = start(&settings.start).map_err(|error| errors.push(error));
+    let disk = disk(settings).map_err(|error| errors.push(error));
     errors.extend(addresses::missing(settings));
-    if errors.len() > 1 {
-        Err(ConfigError::Several(errors))
-    } else {
-        errors.pop().map_or(Ok(()), Err)
+    match (start, disk, errors.len()) {
+        (Ok(start), Ok(disk), 0) => Ok((start, disk)),
+        (.., 1) => Err(errors.remove(0)),
+        _ => Err(ConfigError::Several(errors)),
     }
 }
 
