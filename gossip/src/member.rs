@@ -8,6 +8,9 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::NAME_BYTES_MAX;
 use piccolo_schema::time::Moment;
 
+/// The port of each door of a member that is known from a roster alone.
+pub(crate) const UNKNOWN_PORT: u16 = 0;
+
 /// One node as this node sees it. On the wire the same fields make a claim about it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
@@ -100,6 +103,11 @@ impl Member {
     /// good-bye.
     pub fn has_stopped(&self) -> bool {
         (self.state, self.said) == (State::Left, State::Left) && self.returns
+    }
+
+    /// Whether a roster is all that tells of it, so that it has no address but that for peers.
+    pub fn is_only_listed(&self) -> bool {
+        self.client.port() == UNKNOWN_PORT
     }
 
     /// Whether it keeps its entries over its restarts.

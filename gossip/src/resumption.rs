@@ -9,7 +9,7 @@ use piccolo_schema::time::Moment;
 
 use crate::action::{Event, Fatal};
 use crate::gossip::{Gossip, Phase};
-use crate::member::{Member, State};
+use crate::member::{Member, State, UNKNOWN_PORT};
 use crate::message::{Body, Message, Refusal};
 use crate::roster::{Fate, Listed, Resumption, Roster};
 use crate::timers::{Timer, Timers};
@@ -83,7 +83,7 @@ impl Gossip {
                 Fate::Left => (State::Left, State::Left),
                 Fate::Removed => (State::Left, State::Joining),
             };
-            let unknown = SocketAddr::new(peer.ip(), 0);
+            let unknown = SocketAddr::new(peer.ip(), UNKNOWN_PORT);
             let claim = Member {
                 name,
                 id,
@@ -115,7 +115,7 @@ impl Gossip {
     /// than its roster says. They may all have other addresses, which only the names of the seeds
     /// lead to: the caller should look those up, and [tell](Self::set_seeds), about every second.
     pub fn seeks_former_members(&self) -> bool {
-        let is_unheard = |member: &Member| member.state == State::Dead && member.client.port() == 0;
+        let is_unheard = |member: &Member| member.state == State::Dead && member.is_only_listed();
         self.phase == Phase::Member
             && self.me().said == State::Joining
             && self.table.iter().any(is_unheard)

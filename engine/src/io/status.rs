@@ -186,9 +186,9 @@ pub(super) fn status(
                 state: if node.is_overdue(member) { MemberState::Dead } else { state(member) },
                 lapsed: node.has_lapsed(member),
                 peer: member.peer.to_string(),
-                client: if_known(member.client),
-                cluster_client: if_known(member.cluster_client),
-                admin: if_known(member.admin),
+                client: if_known(member, member.client),
+                cluster_client: if_known(member, member.cluster_client),
+                admin: if_known(member, member.admin),
                 zone: member.zone.clone(),
                 weight: member.weight,
                 shards: member.shards,
@@ -213,9 +213,8 @@ pub(super) fn status(
     }
 }
 
-/// Of a member that is known from the directory alone there is no address but that for peers.
-fn if_known(address: SocketAddr) -> String {
-    if address.port() == 0 { String::new() } else { address.to_string() }
+fn if_known(member: &Member, address: SocketAddr) -> String {
+    if member.is_only_listed() { String::new() } else { address.to_string() }
 }
 
 /// Says how the data directory is.
