@@ -56,7 +56,7 @@ fn talk(mut stream: &TcpStream, store: &Store) -> Option<()> {
 
 fn act(verb: &str, key: &str, body: Vec<u8>, keys: &mut BTreeMap<String, Vec<u8>>) -> Vec<u8> {
     let empty = |status: &str| format!("HTTP/1.1 {status}\r\n\r\n").into_bytes();
-    let missing = b"HTTP/1.1 404 Not Found\r\nContent-Length: 11\r\n\r\nno-such-key".to_vec();
+    let missing = b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}".to_vec();
     match verb {
         "PUT" if keys.insert(key.to_owned(), body).is_none() => {
             b"HTTP/1.1 201 Created\r\nContent-Length: 0\r\n\r\n".to_vec()

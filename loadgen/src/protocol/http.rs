@@ -98,16 +98,18 @@ fn answer(status: u16, body: &[u8]) -> Answer<'_> {
     match status {
         200 => Answer::Value(body),
         201 | 204 => Answer::Done,
-        404 if body.windows(NO_KEY.len()).any(|word| word == NO_KEY) => Answer::Absent,
-        404 => Answer::Refused(b"/v1/kv/ is not found there: is this the port for keys?"),
+        404 if body.windows(NO_PATH.len()).any(|words| words == NO_PATH) => {
+            Answer::Refused(b"/v1/kv/ is not found there: is this the port for keys?")
+        }
+        404 => Answer::Absent,
         // The gateway waited in vain, or lost its node: the write may have been executed.
         500 | 502 | 504 => Answer::Unknown(body),
         _ => Answer::Refused(body),
     }
 }
 
-/// The type of problem that tells a missing key from a missing path.
-const NO_KEY: &[u8] = b"no-such-key";
+/// What the admin door of a node says. Any other 404 is a miss, in whichever words.
+const NO_PATH: &[u8] = br#""detail":"no such path: /v1/kv/"#;
 /// Lines of a reply's head at most.
 const HEADERS_MAX: usize = 32;
 /// Bytes of a reply's head at most.
@@ -120,7 +122,7 @@ mod tests {
 
     const STREAM: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\nETag: \"1\"\r\n\r\na\r\n\r\n\
         HTTP/1.1 204 No Content\r\n\r\n\
-        HTTP/1.1 404 Not Found\r\nContent-Length: 11\r\n\r\nno-such-key\
+        HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}\
         HTTP/1.1 504 Gateway Timeout\r\nContent-Length: 0\r\n\r\n\
         HTTP/1.1 413 Too Large\r\nContent-Length: 3\r\n\r\nbig";
 
