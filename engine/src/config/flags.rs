@@ -45,7 +45,7 @@ pub struct Settings {
     #[command(flatten)]
     pub start: StartFlags,
     /// Name or IP address by which others reach this machine; opens the node to them
-    #[arg(long, help_heading = CLUSTER, env = "PICCOLO_HOST")]
+    #[arg(long, help_heading = CLUSTER, env = unless_empty("PICCOLO_HOST"))]
     pub host: Option<Host>,
     /// Stable name, which decides the place on the ring [default: --host, or the peer address]
     #[arg(long, help_heading = CLUSTER, env = "PICCOLO_NAME")]
@@ -221,4 +221,9 @@ impl Settings {
             |name: &str| command.get_arguments().any(|flag| flag.get_env() == Some(name.as_ref()));
         names.filter(|name| name.starts_with("PICCOLO_") && !known(name)).collect()
     }
+}
+
+/// Templates of units and containers leave a variable empty where they mean none.
+fn unless_empty(variable: &'static str) -> Option<&'static str> {
+    std::env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }

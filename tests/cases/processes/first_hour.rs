@@ -86,3 +86,13 @@ fn reading_from_the_admin_door_is_no_good_run() {
     let (ended, said) = run(Command::new(loadgen()).args(words));
     assert!(ended.code() == Some(1) && said.contains("is this the port for keys?"), "{said}");
 }
+
+#[test]
+fn an_empty_host_in_the_environment_is_none() {
+    for host in ["", "localhost"] {
+        let words = ["serve", "--create", "--print-config"];
+        let (ended, said) = run(Command::new(piccolo()).args(words).env("PICCOLO_HOST", host));
+        let has_host = said.lines().any(|line| line.starts_with("host = "));
+        assert!(ended.success() && has_host != host.is_empty(), "{said}");
+    }
+}
