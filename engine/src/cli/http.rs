@@ -18,6 +18,9 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// How long one exchange may take as a whole, unless told otherwise.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
+/// How long each of several nodes is given at first, so that a silent one holds nobody up.
+const GLANCE: Duration = Duration::from_millis(500);
+
 /// What a node answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpResponse {
@@ -38,6 +41,12 @@ pub fn get<T: DeserializeOwned>(
     path: &str,
     patience: Duration,
 ) -> Result<T, CliError> {
+    if nodes.are_several() && patience > GLANCE {
+        match get(nodes, path, GLANCE) {
+            Err(CliError::NoneAnswers { .. }) => {}
+            answer => return answer,
+        }
+    }
     nodes.any(|address| {
         let answer = exchange_with(nodes.token.as_ref(), "GET", address, path, patience)?;
         let body = accepted(address, answer, 200)?;

@@ -134,6 +134,18 @@ fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
 }
 
 #[test]
+fn a_silent_node_is_not_waited_for_while_another_answers() {
+    let (address, _handle, _requests) = node(status());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut nodes = nodes::Nodes::at(&silent.local_addr().unwrap().to_string());
+    nodes.addresses.push(address);
+    let patience = Duration::from_secs(20);
+    let end = deadline::Deadline::after(patience);
+    http::get::<serde_json::Value>(&nodes, "/version", patience).unwrap();
+    assert!(end.left().is_some());
+}
+
+#[test]
 fn silence_is_not_waited_for_longer_than_patience() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
