@@ -78,9 +78,13 @@ fn slots_have(count: u32) -> String {
     counted(count as usize, "slot has", "slots have")
 }
 
+fn unled(cluster: &ClusterReply) -> u32 {
+    cluster.slots_without_leader + cluster.slots_led_by_the_dead
+}
+
 fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let lost = cluster.slots_without_majority;
-    let unled = cluster.slots_without_leader + cluster.slots_led_by_the_dead;
+    let unled = unled(cluster);
     let loading = cluster.nodes.iter().filter(|node| node.loading).count();
     let text = if loading > 0 && (lost + unled > 0 || loading == cluster.nodes.len()) {
         "keys are still being read from disk: wait".to_owned()
@@ -143,7 +147,8 @@ fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {
 fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
     let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
     let mut told = Vec::new();
-    if !dead.is_empty() && cluster.slots_without_majority == 0 {
+    // An outage names the dead itself, with another remedy.
+    if !dead.is_empty() && cluster.slots_without_majority + unled(cluster) == 0 {
         told.push(format!(
             "{} again under the same name, or give up with `piccolo remove NAME`",
             names_and(&dead, "is dead: start it", "are dead: start each")

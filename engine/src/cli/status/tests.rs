@@ -104,6 +104,15 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
 }
 
 #[test]
+fn a_dead_node_with_the_only_copies_has_one_remedy() {
+    let mut cache = Status { copies: 1, ..healthy() };
+    cache.members[1].state = MemberState::Dead;
+    cache.nodes.truncate(1);
+    let text = told(cache);
+    assert!(text.contains("`piccolo recover`") && !text.contains("piccolo remove"), "{text}");
+}
+
+#[test]
 fn a_node_that_misses_most_others_may_be_the_one_that_is_cut_off() {
     let mut cut = healthy();
     cut.members[1].state = MemberState::Suspect;
