@@ -4,6 +4,7 @@
 //! * [`time`]: the two kinds of time, always passed in.
 //! * [`key_slot`]: which slot a key belongs to.
 //! * [`database`]: the numbered key spaces.
+//! * [`collection`]: the kinds of collections, and how clients carry them in pieces.
 //! * [`limits`]: how large anything on the wire may be.
 //! * [`features`]: what a node can do beyond the oldest protocol that it speaks.
 //! * [`framing`]: a byte stream cut into whole messages, incrementally and bounded.
@@ -18,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 pub mod arena;
+pub mod collection;
 pub mod database;
 pub mod features;
 pub mod framing;

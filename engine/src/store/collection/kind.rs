@@ -1,38 +1,6 @@
 //! The kinds of collections.
 
-/// What a collection is. The numbers are on the wire and on disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
-    /// Fields with values.
-    Hash = 1,
-    /// Strings in the order that they were given.
-    List = 2,
-    /// Members.
-    Set = 3,
-    /// Members in the order of their scores.
-    SortedSet = 4,
-}
-
-impl Kind {
-    /// Each of them.
-    pub const ALL: [Self; 4] = [Self::Hash, Self::List, Self::Set, Self::SortedSet];
-
-    /// The one of this number.
-    #[inline]
-    pub fn of_number(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| *kind as u8 == number)
-    }
-
-    /// As TYPE tells it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Hash => "hash",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-        }
-    }
-}
+pub use piccolo_schema::collection::Kind;
 
 /// Why a key cannot be used as the type that was asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
