@@ -172,7 +172,7 @@ struct Refusal {
 
 enum Reason {
   malformed @0;                # the client's fault: not this protocol, or arguments out of range
-  wrongType @1;                # increment of what is no number
+  wrongType @1;                # increment of no number; get, increment or append of a collection
   tooLarge @2;
   outOfMemory @3;
   notServed @4;                # nobody is known to lead the slot; try again
@@ -225,5 +225,11 @@ struct Edit {
     delete @3 :Void;
     put @4 :Entry;
     untold @5 :Void;           # any keys of the database may have changed in the slot
+    collection @6 :Collection;
   }
+}
+
+struct Collection {
+  kind @0 :UInt8;              # 1 hash, 2 list, 3 set, 4 sorted set
+  expiresAtMs @1 :UInt64;      # Unix time; 0: never
 }

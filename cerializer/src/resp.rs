@@ -122,7 +122,12 @@ fn first(bytes: &[u8]) -> Result<Option<(Token<'_>, usize)>, Malformed> {
     Ok(Some((token, behind)))
 }
 
-fn number<T: std::str::FromStr>(digits: &[u8]) -> Result<T, Malformed> {
+/// The number that `digits` spell.
+///
+/// # Errors
+///
+/// They spell none.
+pub fn number<T: std::str::FromStr>(digits: &[u8]) -> Result<T, Malformed> {
     std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or(Malformed)
 }
 

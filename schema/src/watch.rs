@@ -3,6 +3,7 @@
 
 mod wire;
 
+use crate::collection::Kind;
 use crate::database::Database;
 use crate::ids::{Era, NodeId, Slot, Version};
 
@@ -88,6 +89,8 @@ pub enum EditKind {
 /// What a key holds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stored {
+    /// If it is no string. It has no value then, and no bytes of one.
+    pub collection: Option<Kind>,
     /// Unless it is longer than [`TOLD_VALUE_BYTES_MAX`].
     pub value: Option<Vec<u8>>,
     /// Bytes of the value, whether it is told or not.
@@ -96,6 +99,13 @@ pub struct Stored {
     pub meta: Vec<u8>,
     /// Unix time in milliseconds, if it ends.
     pub expires_at_ms: Option<u64>,
+}
+
+impl Stored {
+    /// A collection, of which no element is told.
+    pub fn of_collection(kind: Kind, expires_at_ms: Option<u64>) -> Self {
+        Self { collection: Some(kind), value: None, value_bytes: 0, meta: vec![], expires_at_ms }
+    }
 }
 
 impl Poll {

@@ -82,7 +82,9 @@ class Contract:
 
 def walk_keys(contract, rest, path):
     tag = rest.put("long", "v" * (MIB + 1))
+    rest.ask("POST", "/", ["SADD", "set", "a"])
     for method in ("GET", "HEAD"):
+        contract.ask(rest, method, path, "set")
         contract.ask(rest, method, path, "none")
         contract.ask(rest, method, path, "long", Accept="application/json")
         contract.ask(rest, method, path, "long", If_None_Match=tag)

@@ -89,6 +89,11 @@ pub(super) fn refused(answer: Answer) -> Problem {
         Answer::Unmet(current) => Problem::version_mismatch(current),
         Answer::Absent => Problem::no_such_key(),
         Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
+        Answer::Refused { detail, .. } if detail.starts_with("WRONGTYPE") => {
+            let detail = "the key holds a hash, list, set or sorted set: POST a command to / or \
+                          /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY], or export it";
+            Problem::new(Kind::WrongType, detail)
+        }
         Answer::Refused { reason, detail } => {
             let kind = match reason {
                 Reason::Malformed => Kind::BadRequest,

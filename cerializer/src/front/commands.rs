@@ -11,8 +11,9 @@ use crate::http::reply::{Reply, whole};
 use crate::http::upstash::{Call, Shape};
 use crate::http::{query, route};
 use crate::key::Key;
-use crate::resp::Commands;
+use crate::resp::{self, Commands, Token};
 use crate::upstream::answer::Failure;
+use crate::upstream::redis::Connection;
 
 impl Service {
     /// What Upstash's clients send.
@@ -43,15 +44,47 @@ impl Service {
         share: &mut Share<'_>,
     ) -> Result<Vec<u8>, Problem> {
         let _permit = self.room().await?;
-        let connection = self.cluster.redis(key).await;
-        let connection = connection.map_err(|failure| no_answer(&failure, true))?;
+        let connection = self.connect(key).await?;
+        let replies = self.exchange(&connection, commands, share).await?;
+        self.cluster.idle.put_back(connection);
+        Ok(replies)
+    }
+
+    /// Whether a transaction was executed, which it is only while there is no such key.
+    pub(super) async fn execute_if_absent(
+        &self,
+        key: Key<'_>,
+        transaction: &Commands,
+    ) -> Result<bool, Problem> {
+        let (_permit, share) = (self.room().await?, &mut self.budget.share());
+        let connection = self.connect(key).await?;
+        let mut look = Commands::of(&[b"WATCH", key.name]);
+        look.push(&[b"EXISTS", key.name]);
+        let seen = accepted(self.exchange(&connection, &look, share).await?)?;
+        let is_absent = resp::tokens(&seen).last() == Some(Token::Integer(0));
+        let next = if is_absent { transaction } else { &Commands::of(&["UNWATCH"]) };
+        let replies = accepted(self.exchange(&connection, next, share).await?)?;
+        self.cluster.idle.put_back(connection);
+        match resp::tokens(&replies).last() {
+            Some(Token::Null) => Err(Problem::new(Kind::Busy, "the key may have come meanwhile")),
+            _ => Ok(is_absent),
+        }
+    }
+
+    async fn connect(&self, key: Key<'_>) -> Result<Connection, Problem> {
+        self.cluster.redis(key).await.map_err(|failure| no_answer(&failure, true))
+    }
+
+    async fn exchange(
+        &self,
+        connection: &Connection,
+        commands: &Commands,
+        share: &mut Share<'_>,
+    ) -> Result<Vec<u8>, Problem> {
         let fits = |bytes| bytes <= DOCUMENT_BYTES_MAX && share.cover(bytes).is_ok();
         let replies = tokio::time::timeout(self.node_timeout, connection.exchange(commands, fits));
         let failure = match replies.await {
-            Ok(Ok(Some(replies))) => {
-                self.cluster.idle.put_back(connection);
-                return Ok(replies);
-            }
+            Ok(Ok(Some(replies))) => return Ok(replies),
             Ok(Ok(None)) => return Err(no_room()),
             Ok(Err(error)) => Failure::Lost { sent: true, why: error.to_string() },
             Err(_) => Failure::Timeout,
@@ -59,6 +92,22 @@ impl Service {
         self.cluster.note(&failure);
         Err(no_answer(&failure, true))
     }
+}
+
+/// `replies`, or the problem that the first error among them is.
+pub(super) fn accepted(replies: Vec<u8>) -> Result<Vec<u8>, Problem> {
+    let error = resp::tokens(&replies).find(|token| matches!(token, Token::Error(_)));
+    let Some(Token::Error(why)) = error else { return Ok(replies) };
+    let why = String::from_utf8_lossy(why);
+    let why = why.trim_start_matches("EXECABORT Transaction discarded because of: ");
+    let kind = match why.split(' ').next() {
+        Some("UNKNOWN") => Kind::OutcomeUnknown,
+        Some("CLUSTERDOWN" | "LOADING") => Kind::NotServed,
+        Some("BUSY" | "MISCONF") => Kind::Busy,
+        Some("OOM") => Kind::OutOfMemory,
+        _ => Kind::BadRequest,
+    };
+    Err(Problem::new(kind, why))
 }
 
 fn no_room() -> Problem {

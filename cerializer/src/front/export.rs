@@ -1,12 +1,14 @@
 //! `GET /v1/bulk`: keys with their values as lines of JSON, read as fast as the client takes them.
 
+mod collections;
+
 use std::io;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
 use piccolo_schema::database::Database;
-use piccolo_schema::kv::{Op, Scan};
+use piccolo_schema::kv::{Op, Reason, Scan};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::activity::Activity;
@@ -108,6 +110,9 @@ impl Export {
                         Some(value) => self.write_short(key, &entry, value).await?,
                         None => self.write_long(key).await?,
                     },
+                    Answer::Refused { reason: Reason::WrongType, .. } => {
+                        self.write_collection(key).await?
+                    }
                     Answer::Absent => {}
                     other => return Err(refused(other)),
                 }

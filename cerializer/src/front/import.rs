@@ -1,6 +1,8 @@
 //! `POST /v1/bulk`: lines of JSON, stored as they come. The answer waits for the last of them,
 //! since most clients do not listen while they send.
 
+mod collections;
+
 use hyper::{Request, StatusCode};
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::Expiry;
@@ -11,6 +13,7 @@ use super::body::{WHOLE_BYTES_MAX, piece, refused};
 use super::inbound::Inbound;
 use super::service::Service;
 use crate::clock::wall_ms;
+use crate::http::collection::Line;
 use crate::http::envelope::json;
 use crate::http::json::BYTE_ORDER_MARK;
 use crate::http::operation::{Action, Operation};
@@ -31,6 +34,7 @@ struct Import<'a> {
     /// The number of the next line, from 1.
     line: u64,
     counts: Counts,
+    begun: Option<collections::Begun>,
 }
 
 #[derive(Default, Serialize)]
@@ -43,11 +47,9 @@ struct Counts {
 }
 
 impl Counts {
-    fn add(&mut self, written: &Action<'_>, now_ms: u64) {
+    fn add(&mut self, has_ended: bool) {
         self.imported += 1;
-        if let Action::Put(_, put, _) | Action::PutLong(_, put, _) = written
-            && matches!(put.expiry, Expiry::AtMs(end) if end <= now_ms)
-        {
+        if has_ended {
             *self.expired.get_or_insert(0) += 1;
         }
     }
@@ -64,8 +66,14 @@ impl Service {
             Some(_) => return Err(Problem::bad_request("existing: write replace or keep")),
         };
         let _turn = self.bulk_turn()?;
-        let mut import =
-            Import { service: self, database, keep_existing, line: 1, counts: Counts::default() };
+        let mut import = Import {
+            service: self,
+            database,
+            keep_existing,
+            line: 1,
+            counts: Counts::default(),
+            begun: None,
+        };
         match import.read(request.into_body()).await {
             Ok(()) => Ok(whole(StatusCode::OK, "application/json", json(&import.counts))),
             Err(problem) => Err(problem.at_line(import.line)),
@@ -97,9 +105,12 @@ impl Import<'_> {
             let is_blank = line.is_empty() || line == BYTE_ORDER_MARK;
             match (!is_blank).then(|| item::line(self.database, line, self.keep_existing)) {
                 Some(Ok(operation)) => operations.push(operation),
-                blank_or_bad => {
+                other => {
                     self.store(&std::mem::take(&mut operations)).await?;
-                    blank_or_bad.transpose()?;
+                    match other {
+                        Some(_) if Line::is_meant(line) => self.store_piece(line).await?,
+                        blank_or_bad => drop(blank_or_bad.transpose()?),
+                    }
                     self.line += 1;
                 }
             }
@@ -114,7 +125,7 @@ impl Import<'_> {
             operations = &operations[answers.len()..];
             for (operation, answer) in done.iter().zip(answers) {
                 match answer? {
-                    Answer::Written { .. } => self.counts.add(&operation.action, now_ms),
+                    Answer::Written { .. } => self.counts.add(has_ended(&operation.action, now_ms)),
                     Answer::Unmet(_) => self.counts.kept += 1,
                     other => return Err(refused(other)),
                 }
@@ -123,6 +134,11 @@ impl Import<'_> {
         }
         Ok(())
     }
+}
+
+fn has_ended(written: &Action<'_>, now_ms: u64) -> bool {
+    let (Action::Put(_, put, _) | Action::PutLong(_, put, _)) = written else { return false };
+    matches!(put.expiry, Expiry::AtMs(end) if end <= now_ms)
 }
 
 fn lengthen(text: &mut Vec<u8>, more: &[u8]) -> Result<(), Problem> {

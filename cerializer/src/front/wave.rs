@@ -153,7 +153,7 @@ fn op<'a>(action: &'a Action<'_>) -> Op<'a> {
     }
 }
 
-fn within(bytes: u64, max: u64) -> Result<(), Problem> {
+pub(super) fn within(bytes: u64, max: u64) -> Result<(), Problem> {
     if bytes <= max {
         return Ok(());
     }

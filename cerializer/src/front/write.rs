@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::body::Body as _;
 use hyper::header::ETAG;
 use hyper::{Request, StatusCode};
-use piccolo_schema::kv::{Condition, Expiry, GetKind, Op, Set, Value};
+use piccolo_schema::kv::{Condition, Expiry, GetKind, Op, Reason, Set, Value};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, collect, no_answer, piece, refused};
@@ -131,7 +131,15 @@ impl Service {
     /// Checks conditions that the store does not know. Inside: what holds as long as nothing
     /// changes, or the version that does not meet them.
     async fn look(&self, asked: &Writing) -> Result<Result<Condition, Option<u64>>, Problem> {
-        let current = match self.cluster.call(asked.key.borrowed(), Op::Get(GetKind::Head)).await {
+        let key = asked.key.borrowed();
+        let mut answer = self.cluster.call(key, Op::Get(GetKind::Head)).await;
+        if let Ok(Answer::Refused { reason: Reason::WrongType, .. }) = answer {
+            // This changes nothing, and tells the version of a collection, too.
+            let keep = Op::Expire { expiry: Expiry::Keep, condition: Condition::Always };
+            answer = Box::pin(self.cluster.call(key, keep)).await;
+        }
+        let current = match answer {
+            Ok(Answer::Written { version, .. }) => Some(version),
             Ok(Answer::Entry(entry)) => Some(entry.version),
             Ok(Answer::Absent) => None,
             Ok(other) => return Err(refused(other)),

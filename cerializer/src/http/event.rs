@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use piccolo_client::watch::Change;
+use piccolo_client::watch::{Change, Stored};
 
 use super::envelope::{self, Facts, Text};
 use super::problem::Problem;
-use super::tag;
+use super::{collection, tag};
 
 /// The place in a feed behind an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +76,9 @@ pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
         envelope::append(&Text::of(key), &mut text);
         text.extend_from_slice(br#","version":"#);
         text.extend_from_slice(&tag::quoted(*version));
-        if let Some(stored) = stored {
+        if let Some(Stored { collection: Some(kind), expires_at_ms, .. }) = *stored {
+            collection::append_facts(kind, expires_at_ms, now_ms, &mut text);
+        } else if let Some(stored) = stored {
             text.extend(format!(r#","length":{}"#, stored.value_bytes).bytes());
         }
     }

@@ -65,6 +65,26 @@ pub fn line(
     item.operation(database).map_err(Problem::bad_request)
 }
 
+pub(super) fn check_key(key: &[u8]) -> Result<(), String> {
+    let fits = key.len() <= KEY_BYTES_MAX;
+    fits.then_some(()).ok_or_else(|| format!("a key has at most {KEY_BYTES_MAX} bytes"))
+}
+
+/// The moment goes before the span: what has expired since its export stays away.
+pub(super) fn expiry(at_ms: Option<i64>, ttl_ms: Option<u64>) -> Result<Option<Expiry>, String> {
+    match (at_ms, ttl_ms) {
+        // Taken as it stands it would delete the key.
+        (Some(1_000_000_000..10_000_000_000), _) => {
+            Err("expires_at_ms: these are seconds, write milliseconds".to_owned())
+        }
+        (Some(at @ 1..), _) => Ok(Some(Expiry::AtMs(at as u64))),
+        (Some(_), _) => Err("expires_at_ms: write milliseconds since 1970".to_owned()),
+        (None, Some(ms @ 1..=TTL_MS_MAX)) => Ok(Some(Expiry::InMs(ms))),
+        (None, Some(_)) => Err(format!("ttl_ms: write 1 to {TTL_MS_MAX}")),
+        (None, None) => Ok(None),
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 struct Batch<'a> {
@@ -114,9 +134,7 @@ enum Encoding {
 
 impl<'a> Item<'a> {
     fn operation(mut self, database: Database) -> Result<Operation<'a>, String> {
-        if self.key.0.len() > KEY_BYTES_MAX {
-            return Err(format!("a key has at most {KEY_BYTES_MAX} bytes"));
-        }
+        check_key(&self.key.0)?;
         let action = match self.op.ok_or("op is missing")? {
             Verb::Get => Action::Get,
             Verb::Getdel => Action::GetDelete(self.condition()?),
@@ -164,19 +182,8 @@ impl<'a> Item<'a> {
         Ok(Put { expiry: self.expiry()?.unwrap_or_default(), meta })
     }
 
-    /// The moment goes before the span: what has expired since its export stays away.
     fn expiry(&mut self) -> Result<Option<Expiry>, String> {
-        match (self.expires_at_ms.take(), self.ttl_ms.take()) {
-            // Taken as it stands it would delete the key.
-            (Some(1_000_000_000..10_000_000_000), _) => {
-                Err("expires_at_ms: these are seconds, write milliseconds".to_owned())
-            }
-            (Some(at @ 1..), _) => Ok(Some(Expiry::AtMs(at as u64))),
-            (Some(_), _) => Err("expires_at_ms: write milliseconds since 1970".to_owned()),
-            (None, Some(ms @ 1..=TTL_MS_MAX)) => Ok(Some(Expiry::InMs(ms))),
-            (None, Some(_)) => Err(format!("ttl_ms: write 1 to {TTL_MS_MAX}")),
-            (None, None) => Ok(None),
-        }
+        expiry(self.expires_at_ms.take(), self.ttl_ms.take())
     }
 
     fn condition(&mut self) -> Result<Condition, &'static str> {

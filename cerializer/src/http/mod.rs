@@ -20,6 +20,7 @@
 //! * [`json`]: JSON that clients send.
 //! * [`operation`]: one thing to do with one key.
 //! * [`item`]: operations in JSON.
+//! * [`collection`]: hashes, lists and sets in JSON.
 //! * [`long_value`]: a value in JSON that is decoded in pieces.
 //! * [`upstash`]: Redis commands in JSON.
 //! * [`event`]: changes as server-sent events.
@@ -28,6 +29,7 @@
 pub mod accept;
 pub mod base64;
 pub mod bearer;
+pub mod collection;
 pub mod condition;
 pub mod cors;
 pub mod envelope;

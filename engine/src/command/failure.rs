@@ -18,6 +18,7 @@ pub(crate) enum Failure {
     OutOfMemory,
     /// Nothing of a transaction was done.
     Discarded,
+    WrongType,
     NotAnInteger,
     /// A number or a value would grow beyond what it may be.
     TooLarge,
@@ -35,6 +36,7 @@ impl Failure {
             b"MISCONF" => Self::Disk,
             b"OOM" => Self::OutOfMemory,
             b"EXECABORT" => Self::Discarded,
+            b"WRONGTYPE" => Self::WrongType,
             _ => WITHOUT_CODE
                 .iter()
                 .find(|(known, _)| known.as_bytes() == text)

@@ -293,7 +293,8 @@ pub struct Refusal<'a> {
 pub enum Reason {
     /// Not this protocol, or arguments out of range. The client's fault.
     Malformed,
-    /// Increment of what is no number. The client's fault.
+    /// Increment of what is no number, or a get, increment or append of a collection, for which
+    /// the detail begins with `WRONGTYPE`. The client's fault.
     WrongType,
     /// A value, key or number that is too large. The client's fault.
     TooLarge,

@@ -3,6 +3,7 @@
 use capnp::message::Builder;
 
 use super::{Edit, EditKind, News, Poll, Step, Stored};
+use crate::collection::Kind;
 use crate::database::Database;
 use crate::framing;
 use crate::ids::{Era, NodeId, Slot, Version};
@@ -122,6 +123,11 @@ fn put_edit(mut to: wire::edit::Builder<'_>, edit: &Edit) {
         EditKind::Clear => to.set_clear(()),
         EditKind::Untold => to.set_untold(()),
         EditKind::Delete => to.set_delete(()),
+        EditKind::Put(Stored { collection: Some(kind), expires_at_ms, .. }) => {
+            let mut collection = to.init_collection();
+            collection.set_kind(*kind as u8);
+            collection.set_expires_at_ms(expires_at_ms.unwrap_or(0));
+        }
         EditKind::Put(stored) => {
             let mut entry = to.init_put();
             entry.set_expires_at_ms(stored.expires_at_ms.unwrap_or(0));
@@ -157,9 +163,16 @@ fn read_edit(edit: wire::edit::Reader<'_>) -> Result<Edit, Malformed> {
         Ok(wire::edit::Untold(())) | Err(_) => EditKind::Untold,
         Ok(wire::edit::Clear(())) => EditKind::Clear,
         Ok(wire::edit::Delete(())) => EditKind::Delete,
+        Ok(wire::edit::Collection(collection)) => {
+            let collection = collection?;
+            let end = Some(collection.get_expires_at_ms()).filter(|at| *at > 0);
+            let put = |kind| EditKind::Put(Stored::of_collection(kind, end));
+            Kind::of_number(collection.get_kind()).map_or(EditKind::Untold, put)
+        }
         Ok(wire::edit::Put(entry)) => {
             let entry = entry?;
             EditKind::Put(Stored {
+                collection: None,
                 value: (!entry.get_head_only()).then_some(entry.get_value()?.to_vec()),
                 value_bytes: entry.get_value_bytes() as usize,
                 meta: entry.get_meta()?.to_vec(),
@@ -190,10 +203,10 @@ mod tests {
             key: Vec<u8>, value: Option<Vec<u8>>, number in 1_u64.., damage: (usize, u8),
         ) {
             let (database, node) = (Database::new(17).unwrap(), NodeId(u128::from(number) << 9));
-            let expires_at_ms = Some(number);
-            let stored = Stored { value, value_bytes: 7, meta: key.clone(), expires_at_ms };
-            let put = EditKind::Put(stored);
-            let edits = [put, EditKind::Delete, EditKind::Clear, EditKind::Untold];
+            let list = Stored::of_collection(Kind::List, Some(number));
+            let text = Stored { collection: None, value, value_bytes: 7, meta: vec![1], ..list };
+            let [list, text] = [list, text].map(EditKind::Put);
+            let edits = [list, text, EditKind::Delete, EditKind::Clear, EditKind::Untold];
             let edits = edits.map(|kind| Edit { database, key: key.clone(), kind }).into();
             let [from, to] = [number - 1, number].map(Version::unpacked);
             let steps = vec![Step { slot: Slot::of_hash(9), era: Era(number), from, to, edits }];

@@ -23,7 +23,7 @@ pub enum Kind {
     NotAcceptable,
     /// The body did not come.
     BodyTimeout,
-    /// A value that is no whole number, or a sum beyond 64 bits.
+    /// A collection in place of a string, a value that is no whole number, or a sum beyond 64 bits.
     WrongType,
     /// A body of unstated length that is long.
     LengthRequired,

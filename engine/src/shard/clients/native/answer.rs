@@ -5,6 +5,12 @@ use piccolo_schema::kv::{Answer, Entry, Reason, Refusal, Value};
 use crate::command::Failure;
 use crate::resp::value;
 
+const HOLDS_COLLECTION: Answer<'static> = Answer::Refused(Refusal {
+    reason: Reason::WrongType,
+    detail: "WRONGTYPE the key holds a hash, list, set or sorted set: read it by a command of \
+             Redis, such as TYPE, HGETALL, LRANGE, SMEMBERS or ZRANGE",
+});
+
 /// What a reply is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AnswerKind {
@@ -64,6 +70,7 @@ fn error(reply: &[u8]) -> Answer<'_> {
     let text = text.and_then(|text| std::str::from_utf8(text).ok()).unwrap_or("unreadable");
     let reason = match Failure::of(reply) {
         Some(Failure::Unknown) => return Answer::Unknown(text),
+        Some(Failure::WrongType) => return HOLDS_COLLECTION,
         Some(Failure::NotServed) => Reason::NotServed,
         Some(Failure::Busy | Failure::Disk) => Reason::Busy,
         Some(Failure::OutOfMemory) => Reason::OutOfMemory,

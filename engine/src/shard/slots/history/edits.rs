@@ -56,11 +56,16 @@ fn left_of(tables: &Tables, hasher: KeyHasher, database: Database, key: &[u8]) -
     let table = tables.iter().find(|(of, _)| *of == database);
     let entry = table.and_then(|(_, table)| table.get(hasher.hash(key), key));
     entry.map_or(EditKind::Delete, |entry| {
+        let expires_at_ms = entry.expires.map(|at| at.0);
+        if let Some(kind) = entry.kind() {
+            return EditKind::Put(Stored::of_collection(kind, expires_at_ms));
+        }
         EditKind::Put(Stored {
+            collection: None,
             value: (entry.value.len() <= TOLD_VALUE_BYTES_MAX).then(|| entry.value.to_vec()),
             value_bytes: entry.value.len(),
             meta: entry.meta.to_vec(),
-            expires_at_ms: entry.expires.map(|at| at.0),
+            expires_at_ms,
         })
     })
 }

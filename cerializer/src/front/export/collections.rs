@@ -1,0 +1,88 @@
+//! The keys of an export that the native protocol does not read.
+
+use piccolo_schema::collection::{self, Piece, Walk};
+
+use super::Export;
+use crate::clock::wall_ms;
+use crate::front::budget::Share;
+use crate::front::commands::accepted;
+use crate::http::collection::append_line;
+use crate::http::problem::{Kind, Problem};
+use crate::http::query;
+use crate::key::Key;
+use crate::resp::{self, Commands, Token};
+
+impl Export {
+    /// A line for each page of it.
+    pub(super) async fn write_collection(&mut self, key: &[u8]) -> Result<(), Problem> {
+        let Some((mut piece, mut walk)) = self.look_at(key).await? else { return Ok(()) };
+        let service = std::rc::Rc::clone(&self.service);
+        loop {
+            let mut share = service.budget.share();
+            let reply =
+                self.read(key, &walk.ask(key, |words| Commands::of(words)), &mut share).await;
+            // Elements may be far longer than those before them.
+            if let (Err(_), Some(narrow)) = (&reply, walk.narrowed()) {
+                walk = narrow;
+                continue;
+            }
+            let reply = reply?;
+            let (cursor, strings) = page(piece.kind, &reply);
+            // The reply, its base64, and the line.
+            share.cover(4 * reply.len())?;
+            if !strings.is_empty() {
+                append_line(&piece, &strings, wall_ms(), &mut self.text);
+                self.write(b"").await?;
+            }
+            piece.offset += (strings.len() / piece.kind.width()) as u64;
+            let Some(next) = walk.behind(cursor, &strings) else { return Ok(()) };
+            walk = next;
+        }
+    }
+
+    /// Its first piece and the way through it, unless it is gone.
+    async fn look_at<'a>(&self, key: &'a [u8]) -> Result<Option<(Piece<'a>, Walk)>, Problem> {
+        let mut commands = Commands::of(&[b"TYPE", key]);
+        commands.push(&[b"PEXPIRETIME", key]);
+        commands.push(&[b"MEMORY".as_slice(), b"USAGE", key]);
+        let replies = self.read(key, &commands, &mut self.service.budget.share()).await?;
+        let tokens: Vec<_> = resp::tokens(&replies).collect();
+        let [Token::Status(name), Token::Integer(end @ -1..), Token::Integer(bytes)] = tokens[..]
+        else {
+            return Ok(None);
+        };
+        let kind =
+            collection::Kind::of_name(name).ok_or_else(|| unread(key, "its type changes"))?;
+        let piece = Piece { key, kind, offset: 0, expires_at_ms: end.try_into().ok() };
+        Ok(Some((piece, Walk::new(kind, bytes as usize))))
+    }
+
+    /// Replies without an error. A node that has just gone away costs one more try.
+    async fn read(
+        &self,
+        name: &[u8],
+        commands: &Commands,
+        share: &mut Share<'_>,
+    ) -> Result<Vec<u8>, Problem> {
+        let key = Key { database: self.database, name };
+        let replies = match self.service.execute(key, commands, share).await {
+            Err(_) => self.service.execute(key, commands, share).await,
+            replies => replies,
+        };
+        replies.and_then(accepted).map_err(|problem| unread(name, &problem.detail))
+    }
+}
+
+/// The cursor, which a list has not, and the strings.
+fn page(kind: collection::Kind, reply: &[u8]) -> (Option<u64>, Vec<&[u8]>) {
+    let mut strings = resp::tokens(reply).filter_map(|token| match token {
+        Token::Bulk(string) => Some(string),
+        _ => None,
+    });
+    let cursor = (kind != collection::Kind::List).then(|| resp::number(strings.next()?).ok());
+    (cursor.flatten(), strings.collect())
+}
+
+fn unread(key: &[u8], why: &str) -> Problem {
+    Problem::new(Kind::BadGateway, format!("at the collection {:?}: {why}", query::shown(key)))
+}

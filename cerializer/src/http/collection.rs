@@ -1,0 +1,144 @@
+//! Hashes, lists, sets and sorted sets in an export or import: one piece on each line.
+
+use std::borrow::Cow;
+
+use piccolo_schema::collection::{Kind, Piece};
+use piccolo_schema::kv::Expiry;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+use super::envelope::{Text, append};
+use super::json::{self, AtMost, Binary};
+use super::problem::Problem;
+use super::{base64, item};
+
+/// Bytes of a line at most: the longest page of a node, in base64.
+pub const LINE_BYTES_MAX: usize = 32 << 20;
+/// Elements of a line at most.
+const ELEMENTS_MAX: usize = 100_000;
+/// Bytes of a piece above which text is written in base64, too: escapes may make it six times as
+/// long.
+const ESCAPED_BYTES_MAX: usize = 2 << 20;
+
+const EXAMPLE: &str = r#"{"key":"k","type":"hash","elements":[["field","value"]]}"#;
+
+/// What a line of an import says.
+#[derive(Debug)]
+pub struct Line<'a> {
+    /// Of the elements, [`Kind::width`] for each.
+    pub strings: Vec<Cow<'a, [u8]>>,
+    key: Cow<'a, [u8]>,
+    kind: Kind,
+    offset: u64,
+    expires_at_ms: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields<'a> {
+    #[serde(borrow)]
+    key: Binary<'a>,
+    r#type: String,
+    elements: AtMost<&'a RawValue, ELEMENTS_MAX>,
+    offset: Option<u32>,
+    ttl_ms: Option<u64>,
+    expires_at_ms: Option<i64>,
+}
+
+impl<'a> Line<'a> {
+    /// Whether `text` means to be one.
+    pub fn is_meant(text: &[u8]) -> bool {
+        #[derive(Deserialize)]
+        struct Sign {
+            elements: Option<IgnoredAny>,
+        }
+        !json::is_array(text)
+            && json::parse(text, "").is_ok_and(|sign: Sign| sign.elements.is_some())
+    }
+
+    /// Reads it at this Unix time.
+    ///
+    /// # Errors
+    ///
+    /// Whatever a node would refuse, since that would have deleted the key by then.
+    pub fn parse(text: &'a [u8], now_ms: u64) -> Result<Self, Problem> {
+        Self::of(json::parse(text, EXAMPLE)?, now_ms).map_err(Problem::bad_request)
+    }
+
+    /// Where its elements belong.
+    pub fn piece(&self) -> Piece<'_> {
+        let Self { ref key, kind, offset, expires_at_ms, .. } = *self;
+        Piece { key, kind, offset, expires_at_ms }
+    }
+
+    fn of(fields: Fields<'a>, now_ms: u64) -> Result<Self, String> {
+        item::check_key(&fields.key.0)?;
+        let kind = Kind::of_name(fields.r#type.as_bytes());
+        let kind = kind.ok_or("type: write hash, list, set or zset")?;
+        let mut strings = Vec::new();
+        for (at, element) in fields.elements.0.into_iter().enumerate() {
+            let bad = || format!("elements[{at}]: write {}", shape(kind));
+            read_element(kind, element.get(), &mut strings).ok_or_else(bad)?;
+        }
+        if strings.is_empty() {
+            return Err("elements: write one at least".to_owned());
+        }
+        let expires_at_ms = match item::expiry(fields.expires_at_ms, fields.ttl_ms)? {
+            Some(Expiry::AtMs(at)) => Some(at),
+            Some(Expiry::InMs(span)) => Some(now_ms + span),
+            _ => None,
+        };
+        let offset = fields.offset.unwrap_or(0).into();
+        Ok(Self { strings, key: fields.key.0, kind, offset, expires_at_ms })
+    }
+}
+
+/// Adds the line of a piece.
+pub fn append_line(piece: &Piece<'_>, strings: &[&[u8]], now_ms: u64, to: &mut Vec<u8>) {
+    let is_long = strings.iter().map(|string| string.len()).sum::<usize>() > ESCAPED_BYTES_MAX;
+    let text = |(at, string)| match (piece.kind, at % 2) {
+        (Kind::SortedSet, 1) => Text::of(string),
+        _ if is_long => Text::Bytes { base64: base64::encode(string) },
+        _ => Text::of(string),
+    };
+    let texts: Vec<_> = strings.iter().copied().enumerate().map(text).collect();
+    to.extend_from_slice(br#"{"key":"#);
+    append(&Text::of(piece.key), to);
+    append_facts(piece.kind, piece.expires_at_ms, now_ms, to);
+    to.extend(format!(r#","offset":{},"elements":"#, piece.offset).bytes());
+    match piece.kind.width() {
+        1 => append(&texts, to),
+        _ => append(&texts.as_chunks::<2>().0, to),
+    }
+    to.extend_from_slice(b"}\n");
+}
+
+/// Adds the fields for its type and its end behind others.
+pub fn append_facts(kind: Kind, expires_at_ms: Option<u64>, now_ms: u64, to: &mut Vec<u8>) {
+    let end = |at: u64| format!(r#"{},"expires_at_ms":{at}"#, at.saturating_sub(now_ms));
+    let end = expires_at_ms.map_or_else(|| "null".to_owned(), end);
+    to.extend(format!(r#","type":"{}","ttl_ms":{end}"#, kind.name()).bytes());
+}
+
+fn read_element<'a>(kind: Kind, json: &'a str, to: &mut Vec<Cow<'a, [u8]>>) -> Option<()> {
+    match kind {
+        Kind::List | Kind::Set => to.push(serde_json::from_str::<Binary<'_>>(json).ok()?.0),
+        Kind::Hash => to.extend(serde_json::from_str::<[Binary<'_>; 2]>(json).ok()?.map(|it| it.0)),
+        Kind::SortedSet => {
+            let (member, score): (Binary<'_>, &RawValue) = serde_json::from_str(json).ok()?;
+            let score = score.get().trim_matches('"').parse::<f64>().ok();
+            let score = score.filter(|score| !score.is_nan())?;
+            to.extend([member.0, format!("{score:?}").into_bytes().into()]);
+        }
+    }
+    Some(())
+}
+
+fn shape(kind: Kind) -> &'static str {
+    match kind {
+        Kind::List | Kind::Set => r#"a string or {"base64":"..."}"#,
+        Kind::Hash => r#"["field","value"]"#,
+        Kind::SortedSet => r#"["member",1.5]"#,
+    }
+}
