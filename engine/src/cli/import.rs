@@ -1,9 +1,11 @@
 //! `piccolo import`: copies the keys of an RDB file, or of a running Redis, into a cluster.
 //!
 //! `file` and `server` are the sources. Both hand their keys to the `target`, which writes them and
-//! keeps the `summary`. Waiting and trying again is the matter of `connection` alone.
+//! keeps the `summary`; a `collection` goes there in pieces. Waiting and trying again is the matter
+//! of `connection` alone.
 
 mod address;
+mod collection;
 mod connection;
 mod error;
 mod file;

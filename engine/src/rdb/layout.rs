@@ -1,16 +1,14 @@
-//! How the values lie that are not strings. None says how long it is, so each is walked through.
+//! How the values lie that Piccolo lacks. None says how long it is, so each is walked through.
 
 use std::io::BufRead;
 
-use self::Part::{Bytes, Element, Many, Module, Numbers, Score, Slots, Text};
+use self::Part::{Bytes, Element, Many, Module, Numbers, Slots, Text};
 use super::error::RdbError;
 use super::header::Format;
 use super::input::Input;
 
 const TIME: Part = Bytes(8);
 const PAIRS: Part = Many(&[Text, Text]);
-/// Of a hash: each field behind its time to live.
-const TIMED_PAIRS: Part = Many(&[Numbers(1), Text, Text]);
 
 // A stream is its nodes, some counters, and its groups. Each version added to that.
 const IDS: Part = Many(&[Bytes(16)]);
@@ -28,12 +26,10 @@ const PRODUCERS: Part = Many(&[Text, Many(&[Text, Numbers(2)])]);
 pub(super) enum Part {
     Bytes(u64),
     Numbers(u8),
-    /// A string, which may hold a whole small collection.
+    /// A string.
     Text,
     /// A count, and so many times these.
     Many(&'static [Part]),
-    /// A score in digits.
-    Score,
     /// What a module wrote: tagged fields, up to a tag of zero.
     Module,
     /// Of an array: their count, perhaps a cursor, and an element for each.
@@ -45,26 +41,11 @@ pub(super) enum Part {
 /// The name and the parts of the type with this code.
 pub(super) fn of_type(code: u8, format: Format) -> Option<(&'static str, &'static [Part])> {
     Some(match code {
-        1 | 14 => ("list", &[Many(&[Text])]),
-        10 => ("list", &[Text]),
-        18 => ("list", &[Many(&[Numbers(1), Text])]),
-        2 => ("set", &[Many(&[Text])]),
-        11 | 20 => ("set", &[Text]),
-        3 => ("zset", &[Many(&[Text, Score])]),
-        5 => ("zset", &[Many(&[Text, Bytes(8)])]),
-        12 | 17 => ("zset", &[Text]),
-        4 => ("hash", &[PAIRS]),
-        9 | 13 | 16 => ("hash", &[Text]),
         7 => ("module", &[Numbers(1), Module]),
         15 => ("stream", &[PAIRS, Numbers(3), GROUPS_1]),
         19 => ("stream", &[PAIRS, Numbers(8), GROUPS_2]),
         21 => ("stream", &[PAIRS, Numbers(8), GROUPS_3]),
-        22 if format == Format::Valkey => ("hash", &[Many(&[Text, Text, TIME])]),
         _ if format == Format::Valkey => return None,
-        22 => ("hash", &[TIMED_PAIRS]),
-        23 => ("hash", &[Text]),
-        24 => ("hash", &[TIME, TIMED_PAIRS]),
-        25 => ("hash", &[TIME, Text]),
         26 => ("stream", &[PAIRS, Numbers(8), GROUPS_3, Numbers(2), PRODUCERS, Numbers(2)]),
         27 => ("stream", &[PAIRS, Numbers(8), GROUPS_5, Numbers(2), PRODUCERS, Numbers(2)]),
         28 => ("array", &[Slots]),
@@ -79,11 +60,6 @@ pub(super) fn skip(input: &mut Input<impl BufRead>, parts: &[Part]) -> Result<()
         Numbers(count) => (0..count).try_for_each(|_| input.number().map(drop)),
         Text => input.string(0).map(drop),
         Many(parts) => (0..input.number()?).try_for_each(|_| skip(input, parts)),
-        Score => match input.byte()? {
-            // Not a number, and the two infinities.
-            253.. => Ok(()),
-            digits => input.skip(digits.into()),
-        },
         Module => skip_module(input),
         Slots => {
             let (count, has_cursor) = (input.number()?, input.number()? != 0);

@@ -2,8 +2,10 @@
 
 use std::io::BufRead;
 
+use piccolo_schema::collection::Kind;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
+use super::elements::{Element, Elements};
 use super::error::RdbError;
 use super::header::{Format, HEADER_BYTES, is_append_only};
 use super::input::Input;
@@ -36,6 +38,8 @@ pub struct Reader<R> {
     format: Format,
     database: u64,
     string_bytes_max: usize,
+    /// Of the latest collection.
+    elements: Option<Elements>,
 }
 
 /// What a file holds.
@@ -72,7 +76,9 @@ pub struct Entry {
 pub enum Content {
     /// A key and its string.
     String(Vec<u8>, Vec<u8>),
-    /// A string that is over the limit, or whose key is.
+    /// A key whose elements [`Reader::element`] gives.
+    Collection(Vec<u8>, Kind),
+    /// A key or a string that is over the limit.
     TooLong,
     /// A value of the type with this name.
     Other(&'static str),
@@ -87,7 +93,7 @@ impl<R: BufRead> Reader<R> {
     pub fn new(source: R, string_bytes_max: usize) -> Result<Self, RdbError> {
         let mut input = Input::new(source);
         let format = Format::of(&input.up_to(HEADER_BYTES)?)?;
-        Ok(Self { input, format, database: 0, string_bytes_max })
+        Ok(Self { input, format, database: 0, string_bytes_max, elements: None })
     }
 
     /// Bytes read so far.
@@ -101,6 +107,7 @@ impl<R: BufRead> Reader<R> {
     ///
     /// If the file is truncated, damaged or unreadable, or holds an unknown type.
     pub fn record(&mut self) -> Result<Record, RdbError> {
+        while self.element()?.is_some() {}
         let mut expiry = None;
         loop {
             match self.input.byte()? {
@@ -132,9 +139,25 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
+    /// The next element of the last record. Those that nobody asks for are checked all the same.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::record`].
+    pub fn element(&mut self) -> Result<Option<Element>, RdbError> {
+        self.elements.as_mut().map_or(Ok(None), |elements| elements.read(&mut self.input))
+    }
+
     fn content(&mut self, code: u8) -> Result<Content, RdbError> {
+        let key_bytes_max = self.string_bytes_max.min(KEY_BYTES_MAX);
+        self.elements = Elements::of_type(code, self.format);
+        if let Some(elements) = &mut self.elements {
+            let key = self.input.string(key_bytes_max)?;
+            elements.begin(&mut self.input)?;
+            return Ok(key.map_or(Content::TooLong, |key| Content::Collection(key, elements.kind)));
+        }
         if code == STRING {
-            let key = self.input.string(self.string_bytes_max.min(KEY_BYTES_MAX))?;
+            let key = self.input.string(key_bytes_max)?;
             let pair = key.zip(self.input.string(self.string_bytes_max)?);
             return Ok(pair.map_or(Content::TooLong, |(key, value)| Content::String(key, value)));
         }

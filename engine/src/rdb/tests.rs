@@ -5,6 +5,7 @@ use std::io::BufReader;
 use proptest::prelude::*;
 
 use super::crc64;
+use super::elements::Element;
 use super::error::RdbError;
 use super::reader::{Content, Entry, Reader, Record};
 
@@ -99,17 +100,15 @@ fn integers_and_packed_strings_come_as_they_were_set() {
 
 #[test]
 fn an_expiry_belongs_to_the_next_key_alone_whatever_stands_between() {
-    let records = read(&file(b"\xfd\x02\0\0\0\xf8\x05\xf9\xff\x0b\0\0\x0b\0\0")).unwrap();
-    let first = Entry { database: 0, expiry: Some(2000), content: Content::Other("set") };
-    assert_eq!(records, [Record::Entry(first), lasting(Content::Other("set")), END]);
+    let records = read(&file(b"\xfd\x02\0\0\0\xf8\x05\xf9\xff\x07\0\0\0\x07\0\0\0")).unwrap();
+    let first = Entry { database: 0, expiry: Some(2000), content: Content::Other("module") };
+    assert_eq!(records, [Record::Entry(first), lasting(Content::Other("module")), END]);
 }
 
 #[test]
-fn types_of_old_servers_and_of_modules_are_passed_over() {
+fn old_streams_and_types_of_modules_are_passed_over() {
     for (body, name) in [
-        (&b"\x01\x01k\x02\x01a\xc0\x01"[..], "list"),
-        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", "zset"),
-        (b"\x0f\x01k\0\0\0\0\x01\x01g\0\0\0\x01\x01c12345678\0", "stream"),
+        (&b"\x0f\x01k\0\0\0\0\x01\x01g\0\0\0\x01\x01c12345678\0"[..], "stream"),
         (b"\xf7\x09\x02\x01\0\x07\x01k\x09\x01\x07\x031234\x0412345678\x05\x01s\0", "module"),
     ] {
         assert_eq!(read(&file(body)).unwrap(), [lasting(Content::Other(name)), END]);
@@ -143,5 +142,65 @@ fn what_cannot_be_read_is_called_by_its_name() {
     ] {
         let said = read(bytes).unwrap_err().to_string();
         assert!(said.contains(words), "{said}");
+    }
+}
+
+/// The elements of a collection of the type `code`, as `name=value@expiry`.
+fn elements(code: u8, written: &[u8]) -> Result<String, RdbError> {
+    let file = file(&[&[code, 1, b'k'], written].concat());
+    let (mut reader, mut all) = (Reader::new(&file[..], STRING_BYTES_MAX)?, Vec::new());
+    reader.record()?;
+    while let Some(Element::Whole { name, value, expiry }) = reader.element()? {
+        let value = value.map_or_else(String::new, |value| format!("={}", value.escape_ascii()));
+        let expiry = expiry.map_or_else(String::new, |at| format!("@{at}"));
+        all.push(format!("{}{value}{expiry}", name.escape_ascii()));
+    }
+    assert_eq!(reader.record()?, END);
+    Ok(all.join(" "))
+}
+
+/// As a string of a file. The reader goes forward, and needs no offsets that lead back.
+fn ziplist(entries: &[&[u8]]) -> Vec<u8> {
+    let body = entries.join(&0);
+    let bytes = body.len() as u8 + 12;
+    [&[bytes, bytes, 0, 0, 0, 10, 0, 0, 0, entries.len() as u8, 0, 0], &body[..], b"\xff"].concat()
+}
+
+#[test]
+fn collections_of_old_servers_are_read() {
+    let pair = ziplist(&[b"\x01a", b"\xfd"]);
+    let numbers = [&b"\xfe\x80"[..], b"\xc0\0\x01", b"\xf0\0\0\x80", b"\xd0\0\0\0\x01"];
+    let wide = [&b"\x40\x01a"[..], b"\x80\0\0\0\x01b", b"\xe0\0\0\0\0\x01\0\0\0"];
+    for (code, written, told) in [
+        (1, &b"\x02\x01a\xc0\x01"[..], "a 1"),
+        (3, b"\x03\x01a\x031.5\x01b\xfe\x01c\xff", "a=1.5 b=inf c=-inf"),
+        (9, b"\x11\x02\x01a\x01\x02b??\xfe\x01\0\0\0c\0\0\xff", "a=b c="),
+        (10, &ziplist(&numbers), "-128 256 -8388608 16777216"),
+        (10, &ziplist(&wide), "a b 4294967296"),
+        (12, &pair, "a=12.0"),
+        (13, &pair, "a=12"),
+        (14, &[&[2], &pair[..], &pair].concat(), "a 12 a 12"),
+        (22, b"\x02\x07\x01a\x01b\0\x01c\x01d", "a=b@7 c=d"),
+        (23, b"\x0d\x0d\0\0\0\x03\0\x01\x01\x02\x01\x07\x01\xff", "1=2@7"),
+    ] {
+        assert_eq!(elements(code, written).unwrap(), told);
+    }
+}
+
+#[test]
+fn a_collection_that_does_not_add_up_is_damage_whatever_the_checksum_says() {
+    for (code, written, what) in [
+        (3, &b"\x01\x01a\xfd"[..], "a score that is no number"),
+        (12, &ziplist(&[b"\x01a", b"\x03nan"]), "the same, packed"),
+        (13, &ziplist(&[b"\x01a"]), "a field without a value"),
+        (10, &ziplist(&[b"\x09a"]), "a string beyond the end"),
+        (11, b"\x08\0\0\0\0\x01\0\0\0", "integers without a width"),
+        (20, b"\x09\x09\0\0\0\x02\0\x01\x01\xff", "a wrong count"),
+        (20, b"\x09\x09\0\0\0\x01\0\x01\x02\xff", "a wrong length behind an entry"),
+        (20, b"\x09\x08\0\0\0\x01\0\x01\x01\xff", "a wrong size"),
+        (18, b"\x01\x03\x01a", "an unknown node"),
+    ] {
+        let unasked = read(&file(&[&[code, 1, b'k'], written].concat()));
+        assert!(matches!(unasked, Err(RdbError::Damaged { .. })), "{what}");
     }
 }

@@ -1,6 +1,6 @@
 //! RDB files by servers that are newer than the one which the cases run.
 
-use piccolo_engine::rdb::{Content, Entry, Record};
+use piccolo_engine::rdb::{Content, Element, Entry, Reader, Record};
 
 /// By redis-server 8.8.0. Both hashes have a field that ends; the stream has a group, a message
 /// that was given back and an idempotent producer; the array has each kind of element.
@@ -43,6 +43,7 @@ fn files_of_newer_servers_are_read_to_their_checksums() {
     let name = |record: &Record| match record {
         Record::Entry(Entry { content: Content::Other(name), .. }) => *name,
         Record::Entry(Entry { content: Content::String(..), .. }) => "string",
+        Record::Entry(Entry { content: Content::Collection(_, kind), .. }) => kind.name(),
         Record::End { verified: true } => "end",
         other => panic!("{other:?}"),
     };
@@ -53,4 +54,17 @@ fn files_of_newer_servers_are_read_to_their_checksums() {
     });
     let both = "end hash hash list set stream string string string zset";
     assert_eq!(found, [&format!("array {both}"), both]);
+}
+
+#[test]
+fn fields_come_with_their_ends() {
+    for file in files() {
+        let (mut reader, mut found) = (Reader::new(&file[..], 100).unwrap(), Vec::new());
+        while !matches!(reader.record().unwrap(), Record::End { .. }) {
+            while let Some(Element::Whole { name, value, expiry }) = reader.element().unwrap() {
+                found.extend(expiry.map(|at| (name, value, at)));
+            }
+        }
+        assert_eq!(found, vec![("a".into(), Some("1".into()), 4_102_444_800_000); 2]);
+    }
 }

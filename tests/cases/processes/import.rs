@@ -2,6 +2,8 @@
 //!
 //! `PICCOLO_IMPORT_KEYS=1000000` makes the first case the large one.
 
+mod collections;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -27,11 +29,10 @@ fn every_string_arrives_with_its_time_to_live_and_the_rest_is_counted() {
     redis.set_other_types();
     redis.tell("SELECT 32; SET elsewhere 1; SELECT 0");
     for source in [redis.save(), redis.url()] {
-        let said = says(&mut import(&source, &node), 1, "10 keys are left out");
+        let said = says(&mut import(&source, &node), 1, "2 keys are left out");
         show(&said);
-        let types = ["hash", "list", "set", "zset"].map(|name| format!("2 keys of type {name}:"));
-        let more = ["1 key of type stream", "1 key of database 32", &format!("imported {count} ")];
-        for words in types.iter().map(String::as_str).chain(more) {
+        for words in ["1 key of type stream", "1 key of database 32", &format!("imported {count} ")]
+        {
             assert!(said.contains(words), "{words}: {said}");
         }
         assert_eq!(size(&node), count);
@@ -232,13 +233,9 @@ impl Redis {
         (0..count).map(key).collect()
     }
 
-    /// Each collection in its small and its large encoding, a stream, and a function.
+    /// A stream and a function.
     fn set_other_types(&mut self) {
-        for (name, item) in [("small", "1".to_owned()), ("large", "x".repeat(10_000))] {
-            self.tell(&format!("RPUSH l{name} {item} 2; SADD s{name} {item} 2"));
-            self.tell(&format!("ZADD z{name} 1.5 {item} inf 2; HSET h{name} a {item} b 2"));
-        }
-        self.tell("EXPIRE hsmall 100000; XADD x 1 a b; XADD x 2 a c; XGROUP CREATE x g 0");
+        self.tell("XADD x 1 a b; XADD x 2 a c; XGROUP CREATE x g 0");
         self.tell("XREADGROUP GROUP g c STREAMS x >; XDEL x 1");
         let library = "#!lua name=l\nredis.register_function('f', function() return 1 end)";
         assert_eq!(self.client.call(&["FUNCTION", "LOAD", library]).error(), None);

@@ -3,9 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
-use piccolo_client::kv::Condition;
-use piccolo_client::watch::Notice;
-use piccolo_client::{Call, Client, Options, Outcome, SetHow};
+use piccolo_client::kv::{Condition, Reason};
+use piccolo_client::watch::{Kind, Notice, Stored};
+use piccolo_client::{Call, Client, Error, Options, Outcome, SetHow};
 
 use crate::harness::process::run_well;
 use crate::harness::{Cluster, Reply};
@@ -28,6 +28,23 @@ fn a_watch_tells_the_keys_of_its_prefix_once_though_each_has_copies() {
         assert_eq!((&change.key[..], change.version), (&b"{a}inside"[..], version));
         assert_eq!(change.stored.and_then(|stored| stored.value), Some(value.to_vec()));
     }
+}
+
+#[test]
+fn a_collection_is_watched_and_deleted_but_not_read_as_a_string() {
+    let cluster = Cluster::start("native-collection", 1, &[]);
+    cluster.settle();
+    let mut client = connect(&cluster.nodes[0].client.to_string());
+    let mut watch = client.watch(b"");
+    let mut next = || watch.wait_for(Duration::from_mins(1)).expect("a watch").expect("a notice");
+    assert_eq!(next(), Notice::Ready);
+    assert_eq!(cluster.nodes[0].connect().call(&["HSET", "k", "f", "v"]), Reply::Integer(1));
+    let Notice::Change(change) = next() else { panic!("no change") };
+    assert_eq!(change.stored, Some(Stored::of_collection(Kind::Hash, None)));
+    let error = client.get(b"k").expect_err("no string");
+    assert!(matches!(error, Error::Refused { reason: Reason::WrongType, .. }), "{error}");
+    assert!(error.to_string().contains("HGETALL"), "{error}");
+    assert!(client.delete(b"k").expect("deleted"));
 }
 
 #[test]

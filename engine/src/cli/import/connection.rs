@@ -1,4 +1,4 @@
-//! A connection that waits out what passes. Every command of an import may be sent twice.
+//! A connection that waits out what passes. Every request of an import may be sent twice.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::address::Address;
 use super::error::ImportError;
 use super::progress::tell;
-use super::wire::{Wire, command, error_code, words};
+use super::wire::{Request, Wire, command, error_code, words};
 use crate::cli::deadline::{Deadline, pause};
 
 const RETRY_EVERY: Duration = Duration::from_millis(200);
@@ -60,23 +60,23 @@ impl Connection {
     }
 
     /// The replies in order, among them errors that do not pass.
-    pub(super) fn call_all(&mut self, commands: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ImportError> {
-        let mut replies = vec![Vec::new(); commands.len()];
-        self.pipeline(commands, |at, reply| replies[at] = reply.to_vec())?;
+    pub(super) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, ImportError> {
+        let mut replies = vec![Vec::new(); requests.len()];
+        self.pipeline(requests, |at, reply| replies[at] = reply.to_vec())?;
         Ok(replies)
     }
 
-    /// Gives `each` the index and the reply of every command, once, in any order.
+    /// Gives `each` the index and the reply of every request, once, in any order.
     pub(super) fn pipeline(
         &mut self,
-        commands: &[Vec<u8>],
+        requests: &[Request],
         mut each: impl FnMut(usize, &[u8]),
     ) -> Result<(), ImportError> {
-        let mut open: VecDeque<usize> = (0..commands.len()).collect();
+        let mut open: VecDeque<usize> = (0..requests.len()).collect();
         let (mut deadline, mut told) = (Deadline::after(self.patience), false);
         loop {
             let before = open.len();
-            let Err(trouble) = self.attempt(commands, &mut open, &mut each) else { return Ok(()) };
+            let Err(trouble) = self.attempt(requests, &mut open, &mut each) else { return Ok(()) };
             let (reason, seconds) = (self.reason_to_wait(trouble)?, self.patience.as_secs());
             if open.len() < before {
                 deadline = Deadline::after(self.patience);
@@ -106,15 +106,15 @@ impl Connection {
 
     fn attempt(
         &mut self,
-        commands: &[Vec<u8>],
+        requests: &[Request],
         open: &mut VecDeque<usize>,
         each: &mut impl FnMut(usize, &[u8]),
     ) -> Result<(), Trouble> {
         let mut wire = self.wire.take().map_or_else(|| self.connect(), Ok)?;
-        wire.send(open.iter().map(|at| &commands[*at]))?;
+        wire.send(open.iter().map(|at| &requests[*at]))?;
         let mut outcome = Ok(());
         for _ in 0..open.len() {
-            let reply = wire.receive()?;
+            let reply = &*wire.outcome(&requests[open[0]])?;
             self.has_answered = true;
             if let Some(trouble) = passing(reply) {
                 outcome = Err(trouble);

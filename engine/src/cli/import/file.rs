@@ -5,11 +5,12 @@ use std::io::{self, BufReader, IsTerminal, Seek};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use super::collection::Collection;
 use super::error::ImportError;
 use super::progress::{Progress, unix_millis};
 use super::summary::Reason;
 use super::target::Target;
-use crate::rdb::{Content, Entry, RdbError, Reader, Record};
+use crate::rdb::{Content, Element, Entry, RdbError, Reader, Record};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -43,36 +44,57 @@ impl RdbFile {
     /// The checksum comes last, so a file is read twice: a damaged one then overwrites nothing.
     pub(super) fn copy(&self, target: &mut Target) -> Result<(), ImportError> {
         if self.bytes.is_some() {
-            self.read("checking", target.string_bytes_max, |_| Ok(()))?;
+            let mut check = self.pass("checking", target)?;
+            while !matches!(check.record()?, Record::End { .. }) {}
             (&self.file).rewind().map_err(|error| self.error(error.into()))?;
         }
-        self.read("importing", target.string_bytes_max, |record| Self::take(record, target))
-    }
-
-    fn read(
-        &self,
-        verb: &'static str,
-        string_bytes_max: usize,
-        mut each: impl FnMut(Record) -> Result<(), ImportError>,
-    ) -> Result<(), ImportError> {
-        let source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
-        let mut reader =
-            Reader::new(source, string_bytes_max).map_err(|error| self.error(error))?;
-        let mut progress = Progress::start(verb, self.bytes.unwrap_or(0));
+        let mut pass = self.pass("importing", target)?;
         loop {
-            let before = reader.position();
-            let record = reader.record().map_err(|error| self.error(error))?;
-            if matches!(record, Record::End { .. }) {
-                return each(record);
+            match pass.record()? {
+                end @ Record::End { .. } => return pass.take(end, target),
+                record => pass.take(record, target)?,
             }
-            progress.advance(matches!(record, Record::Entry(_)).into(), reader.position() - before);
-            each(record)?;
         }
     }
 
-    fn take(record: Record, target: &mut Target) -> Result<(), ImportError> {
+    fn pass(&self, verb: &'static str, target: &Target) -> Result<Pass<'_>, ImportError> {
+        let source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
+        let reader =
+            Reader::new(source, target.string_bytes_max).map_err(|error| self.error(error))?;
+        Ok(Pass { file: self, reader, progress: Progress::start(verb, self.bytes.unwrap_or(0)) })
+    }
+
+    fn error(&self, error: RdbError) -> ImportError {
+        ImportError::File(self.name.clone(), error)
+    }
+}
+
+/// One reading of a file from front to back.
+struct Pass<'a> {
+    file: &'a RdbFile,
+    reader: Reader<BufReader<&'a File>>,
+    progress: Progress,
+}
+
+impl Pass<'_> {
+    fn record(&mut self) -> Result<Record, ImportError> {
+        let before = self.reader.position();
+        let record = self.reader.record().map_err(|error| self.file.error(error))?;
+        let keys = matches!(record, Record::Entry(_)).into();
+        self.progress.advance(keys, self.reader.position() - before);
+        Ok(record)
+    }
+
+    fn element(&mut self) -> Result<Option<Element>, ImportError> {
+        let before = self.reader.position();
+        let element = self.reader.element().map_err(|error| self.file.error(error))?;
+        self.progress.advance(0, self.reader.position() - before);
+        Ok(element)
+    }
+
+    fn take(&mut self, record: Record, target: &mut Target) -> Result<(), ImportError> {
         let note = match record {
-            Record::Entry(entry) => return Self::take_entry(entry, target),
+            Record::Entry(entry) => return self.take_entry(entry, target),
             Record::End { verified: true } => return Ok(()),
             Record::End { verified: false } => "the file has no checksum: damage may go unseen",
             Record::Functions => "the file's functions are left out: Piccolo has no FCALL",
@@ -83,11 +105,16 @@ impl RdbFile {
         Ok(())
     }
 
-    fn take_entry(entry: Entry, target: &mut Target) -> Result<(), ImportError> {
+    fn take_entry(&mut self, entry: Entry, target: &mut Target) -> Result<(), ImportError> {
         let reason = match entry.content {
             _ if entry.expiry.is_some_and(|at| at <= unix_millis()) => Reason::Ended,
             _ if !target.turn_to(entry.database)? => Reason::Database(entry.database),
             Content::String(key, value) => return target.put(&key, &value, entry.expiry),
+            Content::Collection(key, kind) => {
+                let is_timed = self.fill(Collection::new(target, &key, kind, entry.expiry))?;
+                target.summary.timed_hashes += usize::from(is_timed);
+                return Ok(());
+            }
             Content::TooLong => Reason::TooLong(target.string_bytes_max),
             Content::Other(name) => Reason::Type(name.to_owned()),
         };
@@ -95,8 +122,21 @@ impl RdbFile {
         Ok(())
     }
 
-    fn error(&self, error: RdbError) -> ImportError {
-        ImportError::File(self.name.clone(), error)
+    /// Returns whether it has a field that is yet to end.
+    fn fill(&mut self, mut collection: Collection<'_>) -> Result<bool, ImportError> {
+        let mut is_timed = false;
+        while let Some(element) = self.element()? {
+            match element {
+                Element::TooLong => collection.leave_out_as_too_long(),
+                Element::Whole { expiry: Some(at), .. } if at <= unix_millis() => {}
+                Element::Whole { name, value: None, .. } => collection.add(&[name])?,
+                Element::Whole { name, value: Some(value), expiry } => {
+                    is_timed |= expiry.is_some();
+                    collection.add(&[name, value])?;
+                }
+            }
+        }
+        collection.finish().map(|()| is_timed)
     }
 }
 

@@ -37,7 +37,28 @@ impl Info {
         })
     }
 
+    /// Hashes of a database that have fields which end, as Redis and Valkey call them.
+    pub(super) fn timed_hashes(&self, database: u64) -> usize {
+        let counts = self.field(&format!("db{database}")).unwrap_or_default().split(',');
+        let timed = counts.filter_map(|count| match count.split_once('=')? {
+            ("subexpiry" | "keys_with_volatile_items", hashes) => hashes.parse::<usize>().ok(),
+            _ => None,
+        });
+        timed.sum()
+    }
+
     fn field(&self, name: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_with_fields_that_end_are_counted_in_the_words_of_either_server() {
+        let text = "db10:keys=9,subexpiry=2\r\ndb1:keys=9,keys_with_volatile_items=3\r\ndb2:keys=9";
+        assert_eq!([10, 1, 2].map(|number| Info(text.into()).timed_hashes(number)), [2, 3, 0]);
     }
 }

@@ -1,20 +1,27 @@
 //! One pass over the keys of one server.
 
+use piccolo_schema::collection::{Kind, Walk};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
+use super::collection::Collection;
 use super::connection::Connection;
 use super::error::ImportError;
 use super::progress::{Progress, unix_millis};
 use super::summary::Reason;
 use super::target::{BATCH_BYTES_AIM, Target};
-use super::wire::{command, error_code, words};
-use crate::resp::value;
+use super::wire::{Request, command, error_code, words};
+use crate::resp::{number, value};
 
 /// Few enough that the other clients of the source hardly wait.
 const PAGE_KEYS_AIM: &[u8] = b"1000";
 /// What stands for the time to live of a key that has none, and of one that is not there.
 const LASTING: i64 = -1;
 const GONE: i64 = -2;
+/// Of a collection whose server does not answer `MEMORY USAGE`.
+const COLLECTION_BYTES_GUESS: usize = 64 << 10;
+
+/// What a key has answered, and when it ends; `None` if it is gone.
+type Timed = Option<(Vec<u8>, Option<i64>)>;
 
 pub(super) struct Scan<'a> {
     source: &'a mut Connection,
@@ -34,16 +41,21 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) fn run(mut self, progress: &mut Progress) -> Result<(), ImportError> {
-        let mut cursor = b"0".to_vec();
+        let mut cursor = 0_u64;
         loop {
-            let reply = self.source.call(&[b"SCAN", &cursor, b"COUNT", PAGE_KEYS_AIM])?;
+            let reply = self.source.call(&[
+                b"SCAN",
+                cursor.to_string().as_bytes(),
+                b"COUNT",
+                PAGE_KEYS_AIM,
+            ])?;
             let (next, keys) = page(&reply).ok_or_else(|| self.source.unexpected(&reply))?;
             self.copy_page(&keys)?;
             progress.advance(keys.len(), keys.len() as u64);
-            if next == b"0" {
+            if next == 0 {
                 return Ok(());
             }
-            cursor = next.to_vec();
+            cursor = next;
         }
     }
 
@@ -66,44 +78,109 @@ impl<'a> Scan<'a> {
             }
         }
         self.copy_strings(&strings)?;
-        self.count_others(&others)
+        self.copy_others(&others)
     }
 
     fn copy_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
-        let (time, since): (&[u8], _) =
-            if self.tells_expiry { (b"PEXPIRETIME", 0) } else { (b"PTTL", unix_millis()) };
-        let replies = self.ask_each(&[b"GET", time], keys)?;
-        for (key, [got, time]) in keys.iter().zip(replies.as_chunks().0) {
-            let millis = value::integer(time).ok_or_else(|| self.source.unexpected(time))?;
-            let expiry = (millis != LASTING).then(|| millis.saturating_add(since));
+        let reads = keys.iter().map(|&key| (key, command(&[b"GET", key])));
+        for (key, timed) in keys.iter().zip(self.ask_timed(reads)?) {
             // Anything may have happened to the key since its length was asked.
-            match value::bulk(got) {
-                _ if millis == GONE || got == b"$-1\r\n" => self.target.leave_out(Reason::Ended),
+            let Some((got, expiry)) = timed.filter(|(got, _)| got != b"$-1\r\n") else {
+                self.target.leave_out(Reason::Ended);
+                continue;
+            };
+            match value::bulk(&got) {
                 Some(value) if self.fits(key, value.len()) => {
-                    self.target.put(key, value, expiry)?;
+                    self.target.put(key, value, expiry)?
                 }
                 Some(_) => self.target.leave_out(Reason::TooLong(self.target.string_bytes_max)),
-                None if error_code(got) == Some("WRONGTYPE") => self.count_others(&[key])?,
-                None => return Err(self.source.unexpected(got)),
+                None if error_code(&got) == Some("WRONGTYPE") => self.copy_others(&[key])?,
+                None => return Err(self.source.unexpected(&got)),
             }
         }
         Ok(())
     }
 
-    fn count_others(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
-        for reply in self.ask_each(&[b"TYPE"], keys)? {
-            self.target.leave_out(match reply.as_slice() {
+    fn copy_others(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
+        let types = self.ask_each(&[b"TYPE"], keys)?;
+        let sizes = self.ask_each(&[b"MEMORY", b"USAGE"], keys)?;
+        let (mut collections, mut bytes) = (Vec::new(), 0);
+        for ((&key, reply), size) in keys.iter().zip(types).zip(sizes) {
+            let size = value::integer(&size).map_or(COLLECTION_BYTES_GUESS, |size| size as usize);
+            match (kind_of(&reply), reply.as_slice()) {
+                (Some(kind), _) if self.fits(key, 0) => {
+                    collections.push((key, kind, Walk::new(kind, size)));
+                    bytes += size.min(BATCH_BYTES_AIM);
+                }
+                (Some(_), _) => {
+                    self.target.leave_out(Reason::TooLong(self.target.string_bytes_max))
+                }
                 // A string is a new key by now, which no scan is sure to meet.
-                b"+none\r\n" | b"+string\r\n" => Reason::Ended,
-                [b'+', ..] => Reason::Type(words(&reply)),
+                (_, b"+none\r\n" | b"+string\r\n") => self.target.leave_out(Reason::Ended),
+                (_, [b'+', ..]) => self.target.leave_out(Reason::Type(words(&reply))),
                 _ => return Err(self.source.unexpected(&reply)),
-            });
+            }
+            if bytes >= BATCH_BYTES_AIM {
+                self.copy_collections(&std::mem::take(&mut collections))?;
+                bytes = 0;
+            }
+        }
+        self.copy_collections(&collections)
+    }
+
+    /// Their first pages are asked for together: most have no other.
+    fn copy_collections(&mut self, all: &[(&[u8], Kind, Walk)]) -> Result<(), ImportError> {
+        let reads = all.iter().map(|&(key, _, walk)| (key, walk.ask(key, command)));
+        for (&one, timed) in all.iter().zip(self.ask_timed(reads)?) {
+            match timed {
+                Some((first, expiry)) => self.copy_collection(one, first, expiry)?,
+                None => self.target.leave_out(Reason::Ended),
+            }
         }
         Ok(())
     }
 
-    fn ask_each(&mut self, names: &[&[u8]], keys: &[&[u8]]) -> Result<Vec<Vec<u8>>, ImportError> {
-        let commands = keys.iter().flat_map(|key| names.iter().map(|name| command(&[name, key])));
+    fn copy_collection(
+        &mut self,
+        (key, kind, mut walk): (&[u8], Kind, Walk),
+        mut reply: Vec<u8>,
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError> {
+        let mut collection = Collection::new(self.target, key, kind, expiry);
+        while collection.is_wanted() && error_code(&reply) != Some("WRONGTYPE") {
+            let (cursor, strings) =
+                elements(kind, &reply).ok_or_else(|| self.source.unexpected(&reply))?;
+            // A key that is deleted on the way answers as one that has no more.
+            if strings.is_empty() && kind_of(&self.source.call(&[b"TYPE", key])?) != Some(kind) {
+                break;
+            }
+            strings.chunks(kind.width()).try_for_each(|element| collection.add(element))?;
+            let Some(next) = walk.behind(cursor, &strings) else { return collection.finish() };
+            (walk, reply) = (next, next.ask(key, |words| self.source.call(words))?);
+        }
+        collection.leave_out(Reason::Ended);
+        collection.finish()
+    }
+
+    fn ask_timed<'k>(
+        &mut self,
+        reads: impl Iterator<Item = (&'k [u8], Request)>,
+    ) -> Result<Vec<Timed>, ImportError> {
+        let (time, since): (&[u8], _) =
+            if self.tells_expiry { (b"PEXPIRETIME", 0) } else { (b"PTTL", unix_millis()) };
+        let requests: Vec<_> =
+            reads.flat_map(|(key, read)| [read, command(&[time, key])]).collect();
+        let mut replies = self.source.call_all(&requests)?;
+        let timed = replies.as_chunks_mut().0.iter_mut().map(|[got, time]| {
+            let millis = value::integer(time).ok_or_else(|| self.source.unexpected(time))?;
+            let expiry = (millis != LASTING).then(|| millis.saturating_add(since));
+            Ok((millis != GONE).then(|| (std::mem::take(got), expiry)))
+        });
+        timed.collect()
+    }
+
+    fn ask_each(&mut self, name: &[&[u8]], keys: &[&[u8]]) -> Result<Vec<Vec<u8>>, ImportError> {
+        let commands = keys.iter().map(|&key| command(&[name, &[key]].concat()));
         self.source.call_all(&commands.collect::<Vec<_>>())
     }
 
@@ -112,9 +189,25 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// The next cursor and the keys in a reply to `SCAN`.
-fn page(reply: &[u8]) -> Option<(&[u8], Vec<&[u8]>)> {
+/// In a reply to `TYPE`.
+fn kind_of(reply: &[u8]) -> Option<Kind> {
+    Kind::of_name(reply.strip_prefix(b"+")?.trim_ascii_end())
+}
+
+/// A page of a collection. That of a list has no cursor.
+fn elements(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
+    match kind {
+        Kind::List => Some((None, strings(reply)?)),
+        _ => page(reply).map(|(cursor, strings)| (Some(cursor), strings)),
+    }
+}
+
+/// The next cursor and the strings in a reply to a scan.
+fn page(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
     let mut items = value::array_items(reply)?;
-    let cursor = value::bulk(items.next()?)?;
-    Some((cursor, value::array_items(items.next()?)?.map(value::bulk).collect::<Option<_>>()?))
+    Some((number::parse_u64(value::bulk(items.next()?)?)?, strings(items.next()?)?))
+}
+
+fn strings(array: &[u8]) -> Option<Vec<&[u8]>> {
+    value::array_items(array)?.map(value::bulk).collect()
 }

@@ -77,7 +77,8 @@ impl Server {
         let mut progress = Progress::start("importing", total);
         for database in databases {
             target.turn_to(database)?;
-            for (connection, _) in &mut self.nodes {
+            for (connection, info) in &mut self.nodes {
+                target.summary.timed_hashes += info.timed_hashes(database);
                 connection.select(database);
                 Scan::new(connection, target)?.run(&mut progress)?;
             }

@@ -16,6 +16,8 @@ pub(super) struct Summary {
     /// Keys that the target has acknowledged.
     pub(super) imported: usize,
     pub(super) expiring: usize,
+    /// Hashes of which a field has a time to live.
+    pub(super) timed_hashes: usize,
     pub(super) bytes: u64,
     pub(super) seconds: u32,
     pub(super) notes: BTreeSet<&'static str>,
@@ -29,6 +31,7 @@ pub(super) enum Reason {
     Type(String),
     /// For a target that takes strings of so many bytes.
     TooLong(usize),
+    Dropped,
     Database(u64),
     Further,
 }
@@ -64,6 +67,13 @@ impl fmt::Display for Summary {
         for (reason, keys) in &self.left_out {
             writeln!(out, "left out {} {reason}", counted(*keys, "key", "keys"))?;
         }
+        if self.timed_hashes > 0 {
+            let hashes = counted(self.timed_hashes, "hash has", "hashes have");
+            writeln!(
+                out,
+                "note: {hashes} fields with a time to live: here they last as long as their key"
+            )?;
+        }
         self.notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))
     }
 }
@@ -72,7 +82,8 @@ impl fmt::Display for Reason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ended => write!(out, "that had ended"),
-            Self::Type(name) => write!(out, "of type {name}: Piccolo has only strings"),
+            Self::Type(name) => write!(out, "of type {name}: Piccolo does not have it"),
+            Self::Dropped => write!(out, "that the target evicted or lost while half written"),
             Self::TooLong(bytes) => write!(
                 out,
                 "too long for the target: it takes keys of {} and values of {}",

@@ -11,11 +11,11 @@ use super::error::ImportError;
 use super::info::Info;
 use super::progress::unix_millis;
 use super::summary::{Reason, Summary};
-use super::wire::command;
+use super::wire::{Request, command, error_code};
 use crate::resp::{number, value};
 
 /// A batch is sent whole before a reply is read: half of what a node lets a client have open.
-const BATCH_KEYS_MAX: usize = 2048;
+const BATCH_COMMANDS_AIM: usize = 2048;
 /// A batch ends with the key that brings it to this size.
 pub(super) const BATCH_BYTES_AIM: usize = 1 << 20;
 
@@ -27,7 +27,8 @@ pub(super) struct Target {
     at_start: Info,
     /// The one database of the source that is taken. Without it each keeps its number.
     chosen: Option<u64>,
-    batch: Vec<Vec<u8>>,
+    batch: Vec<Request>,
+    batch_commands: usize,
     batch_bytes: usize,
 }
 
@@ -46,8 +47,17 @@ impl Target {
         }
         let limit = setting(&connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
         let string_bytes_max = limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX);
-        let (summary, batch) = Default::default();
-        Ok(Self { summary, string_bytes_max, connection, at_start, chosen, batch, batch_bytes: 0 })
+        let (summary, batch, batch_commands, batch_bytes) = Default::default();
+        Ok(Self {
+            summary,
+            string_bytes_max,
+            connection,
+            at_start,
+            chosen,
+            batch,
+            batch_commands,
+            batch_bytes,
+        })
     }
 
     /// Has `copy` put keys, and sees them all written. An error says how far it came.
@@ -103,14 +113,38 @@ impl Target {
         value: &[u8],
         expiry: Option<i64>,
     ) -> Result<(), ImportError> {
-        self.batch.push(match expiry {
+        let request = match expiry {
             Some(at) => command(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
             None => command(&[b"SET", key, value]),
-        });
-        self.batch_bytes += key.len() + value.len();
-        self.summary.expiring += usize::from(expiry.is_some());
-        let is_full = self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES_AIM;
+        };
+        self.queue(request, key.len() + value.len(), expiry.is_some())
+    }
+
+    /// Adds to the batch what writes one whole key of so many `bytes`.
+    pub(super) fn queue(
+        &mut self,
+        request: Request,
+        bytes: usize,
+        expires: bool,
+    ) -> Result<(), ImportError> {
+        self.batch_commands += request.commands;
+        self.batch_bytes += bytes;
+        self.batch.push(request);
+        self.summary.expiring += usize::from(expires);
+        let is_full =
+            self.batch_commands >= BATCH_COMMANDS_AIM || self.batch_bytes >= BATCH_BYTES_AIM;
         if is_full { self.flush() } else { Ok(()) }
+    }
+
+    /// The reply to `request`, which is executed after all that was queued.
+    pub(super) fn write_now(&mut self, request: Request) -> Result<Vec<u8>, ImportError> {
+        self.flush()?;
+        let reply = self.connection.call_all(&[request])?.concat();
+        if error_code(&reply).is_some() {
+            Err(self.connection.unexpected(&reply))
+        } else {
+            Ok(reply)
+        }
     }
 
     pub(super) fn leave_out(&mut self, reason: Reason) {
@@ -120,10 +154,11 @@ impl Target {
     fn flush(&mut self) -> Result<(), ImportError> {
         let mut refusal = None;
         self.connection.pipeline(&self.batch, |_, reply| match reply {
-            b"+OK\r\n" => self.summary.imported += 1,
+            b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.imported += 1,
             _ => refusal = Some(reply.to_vec()),
         })?;
         self.batch.clear();
+        self.batch_commands = 0;
         self.summary.bytes += std::mem::take(&mut self.batch_bytes) as u64;
         refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected(&reply)))
     }

@@ -1,5 +1,6 @@
 //! RESP from the side of a client: commands out, whole replies in.
 
+use std::borrow::Cow;
 use std::io::{self, BufWriter, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -38,11 +39,24 @@ impl Wire {
 
     pub(super) fn send<'a>(
         &mut self,
-        commands: impl IntoIterator<Item = &'a Vec<u8>>,
+        requests: impl IntoIterator<Item = &'a Request>,
     ) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(PIECE_BYTES, &self.stream);
-        commands.into_iter().try_for_each(|command| out.write_all(command))?;
+        requests.into_iter().try_for_each(|request| out.write_all(&request.bytes))?;
         out.flush()
+    }
+
+    /// The reply to a command. Of a transaction its first error, or else its results.
+    pub(super) fn outcome(&mut self, request: &Request) -> io::Result<Cow<'_, [u8]>> {
+        let is_error = |reply: &&[u8]| reply.starts_with(b"-");
+        let mut refusal = None;
+        for _ in 1..request.commands {
+            refusal = refusal.or(Some(self.receive()?).filter(is_error).map(Vec::from));
+        }
+        let last = self.receive()?;
+        let results = value::array_items(last).filter(|_| request.commands > 1);
+        let failure = results.and_then(|mut results| results.find(is_error));
+        Ok(refusal.map_or(failure.unwrap_or(last).into(), Cow::Owned))
     }
 
     pub(super) fn receive(&mut self) -> io::Result<&[u8]> {
@@ -68,20 +82,37 @@ impl Wire {
     }
 }
 
-/// A command as it is sent, which is how an array of strings is written in a reply.
-pub(super) fn command(words: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
-    let mut array = Reply::new(&mut bytes, false);
-    array.array(words.len());
-    for word in words {
-        array.bulk(word);
-    }
-    bytes
+/// A command, or those of a transaction: what is tried again as a whole.
+#[derive(Default)]
+pub(super) struct Request {
+    bytes: Vec<u8>,
+    pub(super) commands: usize,
 }
 
-/// The first word of a reply that is an error.
+impl Request {
+    /// A command is sent as an array of strings is written in a reply.
+    pub(super) fn push(&mut self, words: &[&[u8]]) {
+        self.commands += 1;
+        self.bytes.reserve(words.iter().map(|word| word.len() + 16).sum());
+        let mut array = Reply::new(&mut self.bytes, false);
+        array.array(words.len());
+        for word in words {
+            array.bulk(word);
+        }
+    }
+}
+
+pub(super) fn command(words: &[&[u8]]) -> Request {
+    let mut request = Request::default();
+    request.push(words);
+    request
+}
+
+/// The first word of a reply that is an error, or of why a transaction was discarded.
 pub(super) fn error_code(reply: &[u8]) -> Option<&str> {
-    str::from_utf8(reply.strip_prefix(b"-")?.split(u8::is_ascii_whitespace).next()?).ok()
+    let text = reply.strip_prefix(b"-")?;
+    let text = text.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(text);
+    str::from_utf8(text.split(u8::is_ascii_whitespace).next()?).ok()
 }
 
 /// The words of a status or an error, fit for a terminal.

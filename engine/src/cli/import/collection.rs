@@ -1,0 +1,113 @@
+//! A hash, list, set or sorted set on its way into the target, piece by piece.
+
+use piccolo_schema::collection::{Kind, PIECE_BYTES_AIM, PIECE_ELEMENTS_AIM, Piece};
+
+use super::error::ImportError;
+use super::progress::unix_millis;
+use super::summary::Reason;
+use super::target::Target;
+use super::wire::{Request, command};
+use crate::resp::value;
+
+/// Of an element, a field with its value: what is left of the 64 MiB of a transaction.
+const ELEMENT_BYTES_MAX: usize = 63 << 20;
+
+/// One that fits a piece goes in a batch with other keys. Of a larger one each piece waits for the
+/// one before, since what is tried again comes out of order.
+pub(super) struct Collection<'a> {
+    target: &'a mut Target,
+    piece: Piece<'a>,
+    strings: Vec<Vec<u8>>,
+    bytes: usize,
+    left_out: Option<Reason>,
+}
+
+impl<'a> Collection<'a> {
+    pub(super) fn new(
+        target: &'a mut Target,
+        key: &'a [u8],
+        kind: Kind,
+        expiry: Option<i64>,
+    ) -> Self {
+        let piece = Piece { key, kind, offset: 0, expires_at_ms: expiry.map(|at| at as u64) };
+        Self { target, piece, strings: Vec::new(), bytes: 0, left_out: None }
+    }
+
+    /// Takes the strings of the next element.
+    pub(super) fn add(&mut self, element: &[impl AsRef<[u8]>]) -> Result<(), ImportError> {
+        let lengths = || element.iter().map(|string| string.as_ref().len());
+        let bytes: usize = lengths().sum();
+        if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
+            self.leave_out_as_too_long();
+        }
+        let is_full = self.elements() >= PIECE_ELEMENTS_AIM || self.bytes + bytes > PIECE_BYTES_AIM;
+        if is_full && self.is_wanted() && !self.strings.is_empty() {
+            self.write_piece()?;
+        }
+        if self.is_wanted() {
+            self.strings.extend(element.iter().map(|string| string.as_ref().to_vec()));
+            self.bytes += bytes;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        self.left_out.is_none()
+    }
+
+    pub(super) fn leave_out(&mut self, reason: Reason) {
+        self.left_out.get_or_insert(reason);
+    }
+
+    pub(super) fn leave_out_as_too_long(&mut self) {
+        self.leave_out(Reason::TooLong(self.target.string_bytes_max.min(ELEMENT_BYTES_MAX)));
+    }
+
+    /// Writes the rest. Of one that is left out no part stays.
+    pub(super) fn finish(mut self) -> Result<(), ImportError> {
+        let (key, expires) = (self.piece.key, self.piece.expires_at_ms.is_some());
+        if self.strings.is_empty() {
+            self.leave_out(Reason::Ended);
+        }
+        if self.is_wanted() {
+            if self.piece.offset == 0 {
+                return self.target.queue(self.request(), key.len() + self.bytes, expires);
+            }
+            self.write_piece()?;
+        }
+        let Some(reason) = self.left_out else {
+            self.target.summary.imported += 1;
+            self.target.summary.expiring += usize::from(expires);
+            return Ok(());
+        };
+        if self.piece.offset > 0 {
+            self.target.write_now(command(&[b"DEL", key]))?;
+        }
+        self.target.leave_out(reason);
+        Ok(())
+    }
+
+    fn write_piece(&mut self) -> Result<(), ImportError> {
+        let results = self.target.write_now(self.request())?;
+        let found = value::array_items(&results).and_then(|mut all| value::integer(all.next()?));
+        if self.piece.has_ended(unix_millis() as u64) {
+            self.leave_out(Reason::Ended);
+        } else if !self.piece.joins(found.unwrap_or(0) as u64) {
+            self.leave_out(Reason::Dropped);
+        }
+        self.piece.offset += self.elements() as u64;
+        self.target.summary.bytes += std::mem::take(&mut self.bytes) as u64;
+        self.strings.clear();
+        Ok(())
+    }
+
+    fn request(&self) -> Request {
+        let mut request = Request::default();
+        self.piece.write(&self.strings, |words| request.push(words));
+        request
+    }
+
+    fn elements(&self) -> usize {
+        self.strings.len() / self.piece.kind.width()
+    }
+}

@@ -1,0 +1,196 @@
+//! The elements of a hash, list, set or sorted set, in each encoding that servers have written.
+
+use std::io::BufRead;
+
+use piccolo_schema::collection::Kind::{self, Hash, List, Set, SortedSet};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+
+use super::error::RdbError;
+use super::header::Format;
+use super::input::Input;
+use super::packed::Packing::{self, Intset, Listpack, Ziplist, Zipmap};
+use super::packed::{Broken, Packed};
+
+/// Room for the longest element among others.
+const PACKED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+const BROKEN: &str = "a packed collection does not add up";
+
+/// One of a collection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Element {
+    /// All of it.
+    Whole {
+        /// A field, a member, or a string of a list.
+        name: Vec<u8>,
+        /// The value of a field, or the score of a member in digits.
+        value: Option<Vec<u8>>,
+        /// When a field ends, in milliseconds since 1970.
+        expiry: Option<i64>,
+    },
+    /// One or more that are longer than any value may be.
+    TooLong,
+}
+
+/// How the elements of a collection are written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Encoding {
+    /// Their count, then their strings.
+    Plain,
+    /// The same with scores in digits.
+    TextScores,
+    /// The same with scores in eight bytes.
+    BinaryScores,
+    /// The same with a time before each field.
+    TimesBefore,
+    /// The same with a time behind each value.
+    TimesBehind,
+    /// All in one string.
+    Packed(Packing),
+    /// One listpack, with a time behind each value.
+    TimedListpack,
+    /// A count of ziplists.
+    Ziplists,
+    /// A count of nodes, each a listpack or one long string.
+    Nodes,
+}
+
+/// Where a reader stands in a collection.
+#[derive(Debug)]
+pub(super) struct Elements {
+    pub(super) kind: Kind,
+    encoding: Encoding,
+    /// What the times before fields count from, if the collection begins with its earliest.
+    epoch: Option<i64>,
+    /// Elements, or strings of packed ones, that are still in the file.
+    left: u64,
+    packed: Option<Packed>,
+}
+
+impl Elements {
+    /// For the type with this code, if that is a collection.
+    pub(super) fn of_type(code: u8, format: Format) -> Option<Self> {
+        let (kind, encoding) = match code {
+            1 => (List, Encoding::Plain),
+            2 => (Set, Encoding::Plain),
+            3 => (SortedSet, Encoding::TextScores),
+            4 => (Hash, Encoding::Plain),
+            5 => (SortedSet, Encoding::BinaryScores),
+            9 => (Hash, Encoding::Packed(Zipmap)),
+            10 => (List, Encoding::Packed(Ziplist)),
+            11 => (Set, Encoding::Packed(Intset)),
+            12 => (SortedSet, Encoding::Packed(Ziplist)),
+            13 => (Hash, Encoding::Packed(Ziplist)),
+            14 => (List, Encoding::Ziplists),
+            16 => (Hash, Encoding::Packed(Listpack)),
+            17 => (SortedSet, Encoding::Packed(Listpack)),
+            18 => (List, Encoding::Nodes),
+            20 => (Set, Encoding::Packed(Listpack)),
+            22 if format == Format::Valkey => (Hash, Encoding::TimesBehind),
+            _ if format == Format::Valkey => return None,
+            22 | 24 => (Hash, Encoding::TimesBefore),
+            23 | 25 => (Hash, Encoding::TimedListpack),
+            _ => return None,
+        };
+        Some(Self { kind, encoding, epoch: (code >= 24).then_some(0), left: 1, packed: None })
+    }
+
+    /// Reads what stands between the key and the first element.
+    pub(super) fn begin(&mut self, input: &mut Input<impl BufRead>) -> Result<(), RdbError> {
+        if let Some(epoch) = &mut self.epoch {
+            // The earliest is written as 1, since 0 stands for none.
+            *epoch = i64::from_le_bytes(input.array()?).saturating_sub(1);
+        }
+        if !matches!(self.encoding, Encoding::Packed(_) | Encoding::TimedListpack) {
+            self.left = input.number()?;
+        }
+        Ok(())
+    }
+
+    /// The next one; `None` from their end on.
+    pub(super) fn read(
+        &mut self,
+        input: &mut Input<impl BufRead>,
+    ) -> Result<Option<Element>, RdbError> {
+        loop {
+            let element = self.unpack().map_err(|Broken| input.damaged(BROKEN))?;
+            if element.is_some() || self.left == 0 {
+                return Ok(element);
+            }
+            self.left -= 1;
+            let Some(packing) = self.next_packing(input)? else {
+                return self.read_plain(input).map(Some);
+            };
+            let Some(bytes) = input.string(PACKED_BYTES_MAX)? else {
+                return Ok(Some(Element::TooLong));
+            };
+            let packed = Packed::open(packing, bytes);
+            self.packed = Some(packed.map_err(|Broken| input.damaged(BROKEN))?);
+        }
+    }
+
+    fn next_packing(&self, input: &mut Input<impl BufRead>) -> Result<Option<Packing>, RdbError> {
+        Ok(match self.encoding {
+            Encoding::Packed(packing) => Some(packing),
+            Encoding::TimedListpack => Some(Listpack),
+            Encoding::Ziplists => Some(Ziplist),
+            Encoding::Nodes => match input.number()? {
+                1 => None,
+                2 => Some(Listpack),
+                _ => return Err(input.damaged("a node of a list is expected")),
+            },
+            _ => None,
+        })
+    }
+
+    fn read_plain(&self, input: &mut Input<impl BufRead>) -> Result<Element, RdbError> {
+        let before = if self.encoding == Encoding::TimesBefore { input.number()? } else { 0 };
+        let name = input.string(VALUE_BYTES_MAX)?;
+        let value = match self.kind {
+            Hash => input.string(VALUE_BYTES_MAX)?,
+            SortedSet => Some(self.read_score(input)?),
+            List | Set => None,
+        };
+        let expiry = if self.encoding == Encoding::TimesBehind {
+            Some(i64::from_le_bytes(input.array()?)).filter(|at| *at >= 0)
+        } else {
+            (before > 0).then(|| self.epoch.unwrap_or(0).saturating_add_unsigned(before))
+        };
+        let name = name.filter(|_| self.kind != Hash || value.is_some());
+        Ok(name.map_or(Element::TooLong, |name| Element::Whole { name, value, expiry }))
+    }
+
+    fn read_score(&self, input: &mut Input<impl BufRead>) -> Result<Vec<u8>, RdbError> {
+        let score = match self.encoding {
+            Encoding::BinaryScores => Ok(f64::from_le_bytes(input.array()?)),
+            _ => match input.byte()? {
+                253 => Ok(f64::NAN),
+                254 => Ok(f64::INFINITY),
+                255 => Ok(f64::NEG_INFINITY),
+                digits => number(&input.up_to(digits.into())?),
+            },
+        };
+        score.and_then(score_text).map_err(|Broken| input.damaged("a score is no number"))
+    }
+
+    fn unpack(&mut self) -> Result<Option<Element>, Broken> {
+        let Some(packed) = &mut self.packed else { return Ok(None) };
+        let Some(name) = packed.string()? else { return Ok(None) };
+        let mut next = || packed.string()?.ok_or(Broken);
+        let value = match self.kind {
+            Hash => Some(next()?),
+            SortedSet => Some(score_text(number(&next()?)?)?),
+            List | Set => None,
+        };
+        let at = if self.encoding == Encoding::TimedListpack { number(&next()?)? } else { 0 };
+        Ok(Some(Element::Whole { name, value, expiry: (at != 0).then_some(at) }))
+    }
+}
+
+fn number<T: std::str::FromStr>(digits: &[u8]) -> Result<T, Broken> {
+    str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or(Broken)
+}
+
+/// The fewest digits that mean the same number.
+fn score_text(score: f64) -> Result<Vec<u8>, Broken> {
+    if score.is_nan() { Err(Broken) } else { Ok(format!("{score:?}").into_bytes()) }
+}

@@ -1,0 +1,165 @@
+//! Many strings in one: the four ways in which servers have kept small collections.
+
+const END: u8 = 0xff;
+/// In a zipmap or ziplist: the length follows, in four bytes.
+const LONG: u8 = 0xfe;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Packing {
+    /// Hashes before Redis 2.6.
+    Zipmap,
+    /// Before Redis 7.0.
+    Ziplist,
+    Listpack,
+    Intset,
+}
+
+/// The bytes are not what their packing asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Broken;
+
+/// Gives its strings one by one: all at once may take many times its bytes.
+#[derive(Debug)]
+pub(super) struct Packed {
+    packing: Packing,
+    bytes: Vec<u8>,
+    at: usize,
+    given: usize,
+    /// How many strings its head announces, unless they are too many for that.
+    count: Option<usize>,
+}
+
+impl Packed {
+    pub(super) fn open(packing: Packing, bytes: Vec<u8>) -> Result<Self, Broken> {
+        let mut packed = Self { packing, bytes, at: 0, given: 0, count: None };
+        packed.count = packed.head()?;
+        Ok(packed)
+    }
+
+    /// The next string, a number as its digits; `None` at the end.
+    pub(super) fn string(&mut self) -> Result<Option<Vec<u8>>, Broken> {
+        let end: &[u8] = if self.packing == Packing::Intset { &[] } else { &[END] };
+        if self.bytes[self.at..] == *end {
+            return holds(self.count.is_none_or(|count| count == self.given)).map(|()| None);
+        }
+        self.given += 1;
+        Ok(Some(match self.packing {
+            Packing::Zipmap => self.of_zipmap()?,
+            Packing::Ziplist => self.of_ziplist()?,
+            Packing::Listpack => self.of_listpack()?,
+            Packing::Intset => self.integer(self.bytes[0].into())?,
+        }))
+    }
+
+    fn head(&mut self) -> Result<Option<usize>, Broken> {
+        match self.packing {
+            Packing::Zipmap => {
+                self.byte().map(|pairs| (pairs < LONG).then_some(2 * pairs as usize))
+            }
+            Packing::Intset => {
+                holds(matches!(self.unsigned(4)?, 2 | 4 | 8))?;
+                self.unsigned(4).map(Some)
+            }
+            Packing::Ziplist | Packing::Listpack => {
+                holds(self.unsigned(4)? == self.bytes.len())?;
+                if self.packing == Packing::Ziplist {
+                    let last_entry_at = self.unsigned(4)?;
+                    holds(last_entry_at < self.bytes.len())?;
+                }
+                self.unsigned(2).map(|count| (count < 0xffff).then_some(count))
+            }
+        }
+    }
+
+    fn of_zipmap(&mut self) -> Result<Vec<u8>, Broken> {
+        let (length, is_value) = (self.zip_length()?, self.given.is_multiple_of(2));
+        let unused = if is_value { self.unsigned(1)? } else { 0 };
+        Ok(self.take(length + unused)?[..length].to_vec())
+    }
+
+    fn of_ziplist(&mut self) -> Result<Vec<u8>, Broken> {
+        let entry_before = self.zip_length()?;
+        holds(entry_before < self.at)?;
+        let code = self.byte()?;
+        let length = match code {
+            0..0x40 => code.into(),
+            0x40..0x80 => usize::from(code & 0x3f) << 8 | self.unsigned(1)?,
+            0x80 => (self.unsigned(4)? as u32).swap_bytes() as usize,
+            0xfe => return self.integer(1),
+            0xc0 => return self.integer(2),
+            0xf0 => return self.integer(3),
+            0xd0 => return self.integer(4),
+            0xe0 => return self.integer(8),
+            0xf1..=0xfd => return Ok(digits((code - 0xf1).into(), 8)),
+            _ => return Err(Broken),
+        };
+        self.take(length).map(Vec::from)
+    }
+
+    fn zip_length(&mut self) -> Result<usize, Broken> {
+        match self.byte()? {
+            END => Err(Broken),
+            LONG => self.unsigned(4),
+            short => Ok(short.into()),
+        }
+    }
+
+    /// Behind each entry stands its length, seven bits to a byte.
+    fn of_listpack(&mut self) -> Result<Vec<u8>, Broken> {
+        let start = self.at;
+        let string = self.listpack_entry()?;
+        let (length, mut said) = (self.at - start, 0);
+        while said < length {
+            said = said << 7 | usize::from(self.byte()? & 0x7f);
+        }
+        holds(said == length).map(|()| string)
+    }
+
+    fn listpack_entry(&mut self) -> Result<Vec<u8>, Broken> {
+        let code = self.byte()?;
+        let length = match code {
+            0..0x80 => return Ok(digits(code.into(), 8)),
+            0x80..0xc0 => usize::from(code & 0x3f),
+            0xc0..0xe0 => return Ok(digits(u16::from_be_bytes([code, self.byte()?]).into(), 13)),
+            0xe0..0xf0 => usize::from(code & 0x0f) << 8 | self.unsigned(1)?,
+            0xf0 => self.unsigned(4)?,
+            0xf1 => return self.integer(2),
+            0xf2 => return self.integer(3),
+            0xf3 => return self.integer(4),
+            0xf4 => return self.integer(8),
+            _ => return Err(Broken),
+        };
+        self.take(length).map(Vec::from)
+    }
+
+    fn integer(&mut self, width: usize) -> Result<Vec<u8>, Broken> {
+        self.take(width).map(|bytes| digits(little_endian(bytes), 8 * width))
+    }
+
+    fn unsigned(&mut self, width: usize) -> Result<usize, Broken> {
+        self.take(width).map(|bytes| little_endian(bytes) as usize)
+    }
+
+    fn byte(&mut self) -> Result<u8, Broken> {
+        self.take(1).map(|bytes| bytes[0])
+    }
+
+    fn take(&mut self, count: usize) -> Result<&[u8], Broken> {
+        let taken = self.bytes[self.at..].get(..count).ok_or(Broken)?;
+        self.at += count;
+        Ok(taken)
+    }
+}
+
+fn holds(condition: bool) -> Result<(), Broken> {
+    condition.then_some(()).ok_or(Broken)
+}
+
+fn little_endian(bytes: &[u8]) -> u64 {
+    bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// Of the signed number in the lowest `bits`.
+fn digits(number: u64, bits: usize) -> Vec<u8> {
+    ((number << (64 - bits)) as i64 >> (64 - bits)).to_string().into_bytes()
+}
