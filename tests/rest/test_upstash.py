@@ -1,7 +1,4 @@
-"""Upstash's clients as they are published. Their packages carry READMEs, but no tests.
-
-An example may fail for one reason: it uses a type of value that the nodes do not have.
-"""
+"""Upstash's clients as they are published. Their packages carry READMEs, but no tests."""
 
 import asyncio
 import importlib.metadata
@@ -15,8 +12,6 @@ from upstash_redis.errors import UpstashError
 from examples import MODULES, blocks, run
 from gateway import MIB, ROOT, Gateway, cluster
 
-UNSUPPORTED = (ROOT / "docs/guide/commands.md").read_text().split("## Not supported")[1]
-
 
 @pytest.fixture
 def redis(rest, monkeypatch):
@@ -25,12 +20,9 @@ def redis(rest, monkeypatch):
     return Redis.from_env()
 
 
-def assert_unsupported(error):
-    name = re.search(r"unknown command '(\w+)'", error)
-    assert name and name[1].upper() in re.findall(r"\w+", UNSUPPORTED), error
-
-
 def test_the_readme_on_pypi(redis, capsys):
+    """All of it but the example of bit fields and the three of streams."""
+    unknown = []
     readme = importlib.metadata.metadata("upstash-redis").get_payload()
     for example in (text for language, text in blocks(readme) if language == "python"):
         names = {"redis": redis}
@@ -39,7 +31,8 @@ def test_the_readme_on_pypi(redis, capsys):
             for function in filter(inspect.iscoroutinefunction, names.values()):
                 asyncio.run(function())
         except UpstashError as error:
-            assert_unsupported(str(error))
+            unknown.append(re.search(r"unknown command '(\w+)'", str(error))[1])
+    assert unknown == ["BITFIELD", "XADD", "XADD", "XLEN"]
     assert capsys.readouterr().out.splitlines() == ["b"] + ["[True, 2, '2']"] * 3
 
 
@@ -47,9 +40,8 @@ def test_the_readme_on_npm(redis, tmp_path):
     readme = (MODULES / "@upstash/redis/README.md").read_text()
     (example,) = (text for _, text in blocks(readme) if "await" in text)
     done = run("js", re.sub(r"<(UPSTASH_\w+)>", r"process.env.\1", example), tmp_path)
-    assert done.stdout.splitlines()[:1] == ["value"], done.stderr
-    if done.returncode:
-        assert_unsupported(done.stderr)
+    printed = ["value", "[ 'team1' ]", "[ 'magnesium' ]", "joe", "[ 'cat' ]"]
+    assert (done.returncode, done.stdout.splitlines()) == (0, printed), done.stderr
 
 
 def test_the_client_on_npm(redis, tmp_path):
@@ -64,6 +56,8 @@ def test_values_come_back_to_python(rest, encoding):
     assert redis.mset({f"k{at}": value for at, value in enumerate(values)})
     assert redis.mget(*(f"k{at}" for at in range(6))) == [*map(str, values), None]
     assert (redis.get("k0"), redis.ping()) == ("OK", "PONG")
+    assert redis.hset("h", values={"OK": "OK"}) and redis.hgetall("h") == {"OK": "OK"}
+    assert redis.zadd("z", {"a": 0.1}) and redis.zscan("z", 0) == (0, [("a", 0.1)])
     with pytest.raises(UpstashError, match="not an integer"):
         redis.incr("k0")
     with pytest.raises(UpstashError, match="Bearer"):

@@ -14,6 +14,10 @@ for (const responseEncoding of ["base64", false]) {
     assert.deepEqual(await redis.keys("*"), ["k"]);
     assert.deepEqual(await redis.multi().set("n", 1).incr("n").get("n").exec(), ["OK", 2, 2]);
 
+    await redis.pipeline().hset("h", { a: { b: 1 } }).zadd("z", { score: 1.5, member: "m" }).exec();
+    assert.deepEqual(await redis.hgetall("h"), { a: { b: 1 } });
+    assert.deepEqual(await redis.zrange("z", 0, -1, { withScores: true }), ["m", 1.5]);
+
     const [bad, good] = await Promise.allSettled([redis.incr("k"), redis.incr("n")]);
     assert.match(bad.reason.message, /not an integer/);
     assert.equal(good.value, 3);
