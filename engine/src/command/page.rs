@@ -49,6 +49,7 @@ const NOTES: &[(&str, &str)] = &[
     ("flushall", "The whole cluster. `ASYNC` and `SYNC` do the same."),
     ("flushdb", "The whole cluster. `ASYNC` and `SYNC` do the same."),
     ("hello", "Versions 2 and 3; `AUTH` and `SETNAME`."),
+    ("hrandfield", REPEATS),
     (
         "info",
         "Of this node; `DBSIZE` counts the cluster. Commands are not timed one by one, so their \
@@ -62,7 +63,11 @@ const NOTES: &[(&str, &str)] = &[
     ("latency|latest", "Empty: nothing is recorded."),
     ("latency|reset", "Always 0: nothing is recorded."),
     ("memory|usage", "Bytes of the entry, as `used_memory` counts them."),
-    ("object|encoding", "What SET would make of the value, though APPEND may have written it."),
+    (
+        "object|encoding",
+        "Of a string, what SET would make of it, though APPEND may have written it. Of a \
+         collection, whether it is [small](collections.md#differences-from-redis).",
+    ),
     (
         "object|freq",
         "0 to 3: uses since eviction passed the key. Refused unless the policy is one of `lfu`.",
@@ -81,16 +86,21 @@ const NOTES: &[(&str, &str)] = &[
     ),
     (
         "slowlog|get",
-        "An entry is a whole turn of a shard, with the last command in it, passwords left out.",
+        "An entry is a whole turn of a shard, with the last command in it: its first 8 words, cut \
+         to 128 bytes, passwords left out.",
     ),
     ("slowlog|len", "Of all shards of this node, each with a log of its own."),
     ("sort", "The patterns of `BY` and `GET` stay in the slot of the key. `ALPHA` compares bytes."),
     ("sort_ro", "As `SORT`."),
+    ("srandmember", REPEATS),
     ("time", "Of this node, in whole milliseconds."),
     ("wait", "At once: 1 with three copies, as each write answered is on a majority of them."),
     ("waitaof", "Answers at once with `--sync always`, and is refused without."),
     ("watch", "A key that is not there may be set and deleted again unseen."),
+    ("zrandmember", REPEATS),
 ];
+
+const REPEATS: &str = "A negative count goes down to -1000000.";
 
 const HEAD: &str = "\
 # Commands

@@ -1,7 +1,7 @@
 //! Replies, written where they are sent from.
 
 use piccolo_schema::time::UnixMillis;
-use piccolo_script::Shortest;
+use piccolo_script::{MEMORY_BYTES_MAX, Shortest};
 
 use crate::long::Long;
 
@@ -19,8 +19,7 @@ pub const DOUBLE_BYTES_MAX: usize = bulk_bytes(Shortest::BYTES_MAX);
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     resp3: bool,
-    /// What its reader takes.
-    bytes_max: u32,
+    is_for_script: bool,
     /// Of the replies that travel with it.
     bytes_before: u32,
     pieces: Option<&'a mut Vec<Piece>>,
@@ -39,7 +38,7 @@ impl<'a> Reply<'a> {
     /// A writer that appends to `out`.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, resp3: bool) -> Self {
-        Self { out, resp3, bytes_max: u32::MAX, bytes_before: 0, pieces: None }
+        Self { out, resp3, is_for_script: false, bytes_before: 0, pieces: None }
     }
 
     /// Has long values put into `pieces`, not copied.
@@ -49,10 +48,15 @@ impl<'a> Reply<'a> {
         Self { pieces: Some(pieces), ..self }
     }
 
-    /// Has no more [room](Self::room) than this.
+    /// Is read by a script, and so has no more [room](Self::room) than that has memory.
     #[must_use]
-    pub fn within(self, bytes_max: usize) -> Self {
-        Self { bytes_max: bytes_max.try_into().unwrap_or(u32::MAX), ..self }
+    pub fn for_script(self) -> Self {
+        Self { is_for_script: true, ..self }
+    }
+
+    /// Whether a script reads it.
+    pub fn is_for_script(&self) -> bool {
+        self.is_for_script
     }
 
     /// Shares its [room](Self::room) with so many bytes of other replies, as in a transaction.
@@ -61,9 +65,10 @@ impl<'a> Reply<'a> {
         Self { bytes_before: bytes.try_into().unwrap_or(u32::MAX), ..self }
     }
 
-    /// What this reply may take of `bytes_max`. It is for who writes much to ask.
+    /// What this reply may take of `bytes_max`. Who writes much asks before.
     pub fn room(&self, bytes_max: usize) -> usize {
-        bytes_max.min(self.bytes_max as usize).saturating_sub(self.bytes_before as usize)
+        let taken = if self.is_for_script { MEMORY_BYTES_MAX } else { usize::MAX };
+        bytes_max.min(taken).saturating_sub(self.bytes_before as usize)
     }
 
     /// Whether the connection speaks version 3.

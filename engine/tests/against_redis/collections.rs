@@ -14,7 +14,7 @@ use crate::{Words, compare_all, seeds};
 
 const RULES: &str = include_str!("collections.txt");
 const STEPS_PER_SEED: usize = 250;
-const KEYS: &str = "{t}h {t}l {t}l2 {t}s {t}s2 {t}z {t}z2 {t}lex {t}a {t}b";
+const KEYS: &str = "{t}h {t}l {t}l2 {t}s {t}s2 {t}z {t}z2 {t}lex {t}a {t}b s3 z3 l3 to";
 
 #[test]
 fn random_commands_on_collections_give_the_replies_of_redis() {

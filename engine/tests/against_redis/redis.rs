@@ -24,6 +24,8 @@ impl Redis {
             .args(["--databases", "32"])
             .args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"])
             .arg(folder.join("socket"))
+            // SORT with ALPHA follows it.
+            .env("LC_ALL", "C")
             .current_dir(&folder)
             .stdout(Stdio::piped())
             .spawn()

@@ -12,8 +12,9 @@ use super::rows::ROWS;
 use crate::command::collections::arguments::{is, natural};
 use crate::command::key_spec::KeySpec;
 use crate::command::spec::Command;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Key, Keyspace};
 use crate::resp::{Args, Reply};
+use crate::store::collection::{Collection, Kind};
 
 /// How a command is executed whose keys lie in several slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,8 +46,11 @@ pub(crate) fn destination(command: &Command, args: &Args<'_>) -> Option<usize> {
 pub(in crate::command) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     or_refuse(reply, |reply| {
         let mut room = Load { elements: number(args, 1)?, bytes: number(args, 2)? };
-        let mut operands = Operands::new(*args, keyspace);
-        let (sources, _) = operands.sources(3..args.len(), ANY_SET)?;
+        let keys: Vec<_> = args.iter().skip(3).map(|key| keyspace.key(key)).collect();
+        for key in &keys {
+            keyspace.get(*key);
+        }
+        let sources: Vec<_> = keys.into_iter().map(|key| source(key, keyspace)).collect();
         reply.array(1 + 2 * sources.len());
         reply.integer(sources.iter().map(|source| source.len() as i64).sum());
         for (key, source) in args.iter().skip(3).zip(sources) {
@@ -55,6 +59,16 @@ pub(in crate::command) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, repl
         }
         Ok(())
     });
+}
+
+/// What travels for a key. An empty list stands for any wrong type: the command refuses that
+/// itself, after the arguments that Redis checks first.
+fn source<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Collection<'k> {
+    match keyspace.peek(key) {
+        Ok(None) => Collection::empty(Kind::Set),
+        Ok(Some(set)) if ANY_SET.contains(&set.kind()) => set,
+        _ => Collection::empty(Kind::List),
+    }
 }
 
 /// `GATHER.READ count [key parcel ...] command ...`

@@ -101,7 +101,7 @@ impl Host for Calls<'_, '_, '_> {
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         let Self { reach, buffers } = self;
         buffers.begin(words);
-        let reply = &mut Reply::new(&mut buffers.reply, resp3).within(MEMORY_BYTES_MAX);
+        let reply = &mut Reply::new(&mut buffers.reply, resp3).for_script();
         if let Err(text) = reach.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
             reply.error(&text);
         }
