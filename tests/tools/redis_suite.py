@@ -24,7 +24,7 @@ from nodes import cluster
 HERE = Path(__file__).resolve().parent
 GUIDE = "".join(
     (HERE.parents[1] / "docs/guide" / page).read_text()
-    for page in ("commands.md", "clients.md", "scripts.md")
+    for page in ("commands.md", "clients.md", "collections.md", "scripts.md")
 )
 UNSUPPORTED = GUIDE.split("## Not supported")[1].split("Nor are there")[0]
 ABSENT = set(re.findall(r"[A-Z][A-Z_-]+", UNSUPPORTED))
@@ -35,7 +35,10 @@ UNITS = (
     *("type/string", "type/incr", "keyspace", "expire", "scan", "multi", "protocol", "quit"),
     *("other", "info-command", "introspection", "introspection-2", "pause", "slowlog"),
     *("latency-monitor", "lazyfree", "querybuf", "scripting"),
+    *("type/hash", "type/list", "type/list-2", "type/list-3", "type/set", "type/zset", "sort"),
 )
+# The patterns of SORT reach the keys of one slot, which in this database are all.
+DATABASES = {"sort": "16"}
 OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
 LEFT_OUT = "-needs:repl -needs:debug -needs:save"
 
@@ -61,8 +64,11 @@ DIFFERENCES = {
     "`--max-memory` counts entries alone": "Script - disallow write on OOM|.*metatable that call",
     "which takes some 400 KiB": "EVAL does not leak in the Lua stack",
     "uses no key runs even if memory is full": "allow-oom shebang flag|reject script do not cause",
-    "ZUNIONSTORE": "COMMAND GETKEYS MORE THAN 256 KEYS",
-    "SRANDMEMBER": "raw protocol response$",
+    "its first 8 words, cut to 128 bytes": "SLOWLOG - .* arguments are trimmed",
+    # It wants a set of 100000 integers to take more than a megabyte.
+    "Elements are packed": "UNLINK can reclaim memory",
+    "`BY` and `GET` stay in the slot of the key": "SORT BY <constant> with GET gets ordered",
+    "Scores are written in the fewest digits": "ZM?SCORE - (listpack|skiplist)",
     "`qbuf` is what waits": "query buffer resized correctly",
 }
 
@@ -97,6 +103,7 @@ def run(args, tree, unit):
         command = ["tclsh", "tests/test_helper.tcl", "--single", f"unit/{unit}", *OPTIONS]
         command += ["--tags", LEFT_OUT, "--host", "127.0.0.1", "--port", str(node.ports["client"])]
         environment = {**os.environ, "PICCOLO_SUITE_EVENTS": str(events)}
+        environment["PICCOLO_SUITE_DATABASE"] = DATABASES.get(unit, "0")
         with open(events.with_suffix(".log"), "w") as log:
             subprocess.run(command, cwd=tree, env=environment, stdout=log, stderr=log)
         if not node.is_ready():

@@ -24,17 +24,40 @@ wrap ::redis::redis_read_reply {args} {
     return $reply
 }
 
+# A command that would wait is refused at once. Its test would look for seconds whether it waits.
+wrap ::redis::__dispatch__raw__ {id method words} {
+    set reply [plain___dispatch__raw__ $id $method $words]
+    if {[regexp -nocase {^b[lrz]m?(pop|move)} $method] && $::redis::deferred($id)} {
+        set ::redis::readraw($id) 0
+        while 1 {plain___dispatch__raw__ $id read {}}
+    }
+    return $reply
+}
+
 wrap send_data_packet {fd status data args} {
     note $status $data
     plain_send_data_packet $fd $status $data {*}$args
 }
 
-# Between tests the suite sets things up, such as functions and encodings: those may be refused.
+# Between tests the suite sets things up, such as functions: those may be refused.
+set ::hello ""
 wrap r {args} {
+    if {$::running eq "" && [string equal -nocase [lindex $args 0] hello]} {
+        set ::hello $args
+    }
     if {[catch {plain_r {*}$args} reply] && $::running ne ""} {
         return -code error $reply
     }
     return $reply
+}
+
+# Each connection begins in the database of its unit.
+wrap redis {args} {
+    set client [plain_redis {*}$args]
+    if {$::env(PICCOLO_SUITE_DATABASE)} {
+        $client select $::env(PICCOLO_SUITE_DATABASE)
+    }
+    return $client
 }
 
 # A test that fails may leave a transaction open, replies unread, a pause or a limit.
@@ -46,6 +69,9 @@ wrap test {name args} {
     set ::running $outer
     if {$::num_failed > $failed && [llength $::servers]} {
         reconnect
+        if {$::hello ne ""} {
+            r {*}$::hello
+        }
         r client unpause
         r config set maxmemory 0
     }
