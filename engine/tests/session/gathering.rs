@@ -55,6 +55,11 @@ fn sources_that_are_too_heavy_together_are_refused() {
     }
     assert_eq!(node.told("SINTERCARD 5 a b c b c\n").0, ":6\n");
     assert!(node.told("SINTERCARD 4 a b c d\n").0.starts_with(TOO_HEAVY));
+    for key in ["a", "b", "c"] {
+        node.fill(key, 12);
+        assert_eq!(node.told("SINTERCARD 3 a b c\n").0, ":6\n", "the heaviest, {key}, stays");
+        node.told(&format!("SUNIONSTORE {key} d\n"));
+    }
 }
 
 #[test]

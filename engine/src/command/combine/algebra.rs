@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::store::collection::{Collection, Element, Kind};
+use super::source::Source;
+use crate::store::collection::{Element, Kind};
 
 /// A name and its score.
 pub(super) type Member<'a> = (&'a [u8], f64);
@@ -25,7 +26,7 @@ pub(super) enum Aggregate {
 /// A source, and what its scores are multiplied by. A member of a set has the score 1.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Term<'a> {
-    source: Collection<'a>,
+    source: Source<'a>,
     pub(super) weight: f64,
 }
 
@@ -37,7 +38,7 @@ pub(super) struct Formula<'a> {
 }
 
 impl<'a> Formula<'a> {
-    pub(super) fn new(sources: Vec<Collection<'a>>) -> Self {
+    pub(super) fn new(sources: Vec<Source<'a>>) -> Self {
         let terms = sources.into_iter().map(|source| Term { source, weight: 1.0 }).collect();
         Self { terms, aggregate: Aggregate::Sum }
     }

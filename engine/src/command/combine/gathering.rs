@@ -6,7 +6,7 @@
 
 use super::combiners;
 use super::operands::{ANY_SET, Operands};
-use super::parcel::{Load, pack, unpack};
+use super::parcel::{Load, Parcel, pack};
 use super::refusal::{Outcome, Refusal, or_refuse};
 use super::rows::ROWS;
 use crate::command::collections::arguments::{is, natural};
@@ -42,7 +42,7 @@ pub(crate) fn destination(command: &Command, args: &Args<'_>) -> Option<usize> {
 }
 
 /// `GATHER.GET elements bytes key [key ...]`: the number of their elements, then each key and its
-/// parcel. They are refused if they are more than is stated.
+/// parcel. If they are more than is stated, only their [weight](Load::weight).
 pub(in crate::command) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     or_refuse(reply, |reply| {
         let mut room = Load { elements: number(args, 1)?, bytes: number(args, 2)? };
@@ -51,11 +51,18 @@ pub(in crate::command) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, repl
             keyspace.get(*key);
         }
         let sources: Vec<_> = keys.into_iter().map(|key| source(key, keyspace)).collect();
-        reply.array(1 + 2 * sources.len());
-        reply.integer(sources.iter().map(|source| source.len() as i64).sum());
-        for (key, source) in args.iter().skip(3).zip(sources) {
+        let elements = sources.iter().map(|source| source.len()).sum();
+        let parcels = sources.iter().map(|source| pack(*source, &mut room));
+        let Some(parcels) = parcels.collect::<Option<Vec<_>>>() else {
+            let bytes = sources.iter().map(|source| source.bytes()).sum();
+            reply.integer(Load { elements, bytes }.weight() as i64);
+            return Ok(());
+        };
+        reply.array(1 + 2 * parcels.len());
+        reply.integer(elements as i64);
+        for (key, parcel) in args.iter().skip(3).zip(parcels) {
             reply.bulk(key);
-            reply.bulk(&pack(source, &mut room)?);
+            reply.bulk(&parcel);
         }
         Ok(())
     });
@@ -92,7 +99,7 @@ pub(in crate::command) fn store(
 /// `GATHER.PUT key parcel`: the number of its elements.
 pub(in crate::command) fn put(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     or_refuse(reply, |reply| {
-        let result = unpack(args.get(2), keyspace)?;
+        let result = Parcel::open(args.get(2))?.to_collection(keyspace);
         Operands::new(*args, keyspace).store(args.get(1), result, reply)
     });
 }
@@ -108,8 +115,8 @@ fn run(
     if name >= args.len() || !ROWS.iter().any(is_called) {
         return Err(Refusal::Malformed);
     }
-    let unpacked = |index| Ok((args.get(index), unpack(args.get(index + 1), keyspace)?));
-    let brought = (2..name).step_by(2).map(unpacked).collect::<Result<_, Refusal>>()?;
+    let opened = |index| Ok((args.get(index), Parcel::open(args.get(index + 1))?));
+    let brought = (2..name).step_by(2).map(opened).collect::<Result<_, Refusal>>()?;
     combiners::run(Operands { args: args.starting_at(name), keyspace, brought, stores }, reply)
 }
 
@@ -138,11 +145,11 @@ mod tests {
 
     #[test]
     fn a_parcel_leaves_only_if_there_is_room_for_its_elements_and_its_bytes() {
-        let (tables, parcel) = (&mut Tables::new(), "\x03\x01\x02a\x01\x02b");
+        let (tables, parcel) = (&mut Tables::new(), "\x03\x02a\x02b");
         assert_eq!(told(tables, put, &format!("put k {parcel}")), ":2\r\n");
-        assert!(told(tables, get, "get 2 7 k").ends_with(&format!("{parcel}\r\n")));
-        for line in ["get 1 7 k", "get 2 6 k", "get 2 3 k", "get 3 99 k k"] {
-            assert_eq!(told(tables, get, line).as_bytes(), Load::refusal(), "{line}");
+        assert!(told(tables, get, "get 2 2 k").ends_with(&format!("{parcel}\r\n")));
+        for line in ["get 1 2 k", "get 2 1 k", "get 3 99 k k"] {
+            assert!(told(tables, get, line).starts_with(':'), "{line}");
         }
     }
 
@@ -150,7 +157,7 @@ mod tests {
     fn what_no_shard_would_ask_is_refused() {
         let counts = ["x sinter a", "1 sinter a", "9223372036854775807 sinter a"];
         let commands = ["0 get a", "0 zrangestore a", "0 lmpop 1 a left"];
-        let parcels = ["1 a x sinter a", "1 a \x03\x01\x08a sinter a"];
+        let parcels = ["1 a x sinter a", "1 a \x03\x08a sinter a"];
         for line in [&counts[..], &commands, &parcels].concat() {
             let said = told(&mut Tables::new(), store, &format!("store {line}"));
             assert_eq!(said, "-ERR malformed request\r\n", "{line}");

@@ -17,5 +17,6 @@ mod rows;
 mod sets;
 mod sort;
 mod sorted_sets;
+mod source;
 
 pub(super) use rows::ROWS;

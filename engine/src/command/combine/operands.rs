@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::parcel::{Load, pack};
-use super::refusal::Outcome;
+use super::parcel::{Load, Parcel, pack};
+use super::refusal::{Outcome, Refusal};
+use super::source::Source;
 use crate::command::key_at;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Key, Keyspace};
 use crate::resp::{Args, Reply};
 use crate::store::collection::{Collection, Kind, OwnedCollection, Unfit};
 
@@ -18,7 +19,7 @@ pub(super) struct Operands<'a, 'k> {
     pub(super) args: Args<'a>,
     pub(super) keyspace: &'a mut Keyspace<'k>,
     /// The sources of other slots, by their keys.
-    pub(super) brought: BTreeMap<&'a [u8], OwnedCollection>,
+    pub(super) brought: BTreeMap<&'a [u8], Parcel<'a>>,
     /// Whether the destination lies in this slot.
     pub(super) stores: bool,
 }
@@ -35,23 +36,33 @@ impl<'a, 'k> Operands<'a, 'k> {
         &mut self,
         indices: Range<usize>,
         kinds: &[Kind],
-    ) -> Result<(Vec<Collection<'_>>, &Keyspace<'k>), Unfit> {
+    ) -> Result<(Vec<Source<'_>>, &Keyspace<'k>), Unfit> {
         let keys: Vec<_> = indices.map(|index| key_at(&self.args, self.keyspace, index)).collect();
         for key in keys.iter().filter(|key| !self.brought.contains_key(key.bytes)) {
             self.keyspace.get(*key);
         }
-        let mut sources = Vec::with_capacity(keys.len());
-        for key in keys {
-            let source = match self.brought.get(key.bytes) {
-                Some(brought) => brought.read(),
-                None => self.keyspace.peek(key)?.unwrap_or(Collection::empty(kinds[0])),
-            };
-            if !kinds.contains(&source.kind()) {
-                return Err(Unfit::WrongType);
-            }
-            sources.push(source);
-        }
-        Ok((sources, self.keyspace))
+        let source = |key: Key<'_>| match self.brought.get(key.bytes) {
+            Some(parcel) if kinds.contains(&parcel.kind) => Ok(Source::Brought(parcel)),
+            Some(_) => Err(Unfit::WrongType),
+            None => self.peek(key, kinds).map(Source::Here),
+        };
+        Ok((keys.into_iter().map(source).collect::<Result<_, _>>()?, self.keyspace))
+    }
+
+    /// The same for one key of this slot. A command with a single source is executed where that is.
+    pub(super) fn own(
+        &mut self,
+        index: usize,
+        kinds: &[Kind],
+    ) -> Result<(Collection<'_>, &Keyspace<'k>), Unfit> {
+        let key = key_at(&self.args, self.keyspace, index);
+        self.keyspace.get(key);
+        Ok((self.peek(key, kinds)?, self.keyspace))
+    }
+
+    fn peek(&self, key: Key<'_>, kinds: &[Kind]) -> Result<Collection<'_>, Unfit> {
+        let found = self.keyspace.peek(key)?.unwrap_or(Collection::empty(kinds[0]));
+        if kinds.contains(&found.kind()) { Ok(found) } else { Err(Unfit::WrongType) }
     }
 
     /// Has `result` replace what the destination holds, and replies its length. For a destination
@@ -67,7 +78,7 @@ impl<'a, 'k> Operands<'a, 'k> {
             self.keyspace.store(self.keyspace.key(destination), result)?;
         } else {
             let mut room = Load::MAX;
-            reply.bulk(&pack(result.read(), &mut room)?);
+            reply.bulk(&pack(result.read(), &mut room).ok_or(Refusal::TooHeavy)?);
         }
         Ok(())
     }

@@ -1,10 +1,12 @@
-//! What a key holds, on its way from one slot to another: the number of its kind and the operations
-//! that make it, as a copy gets them.
+//! What a key holds, on its way from one slot to another: the number of its kind, then its
+//! elements, packed as in records.
+
+use std::cell::OnceCell;
 
 use super::refusal::Refusal;
 use crate::keyspace::Keyspace;
 use crate::resp::Reply;
-use crate::store::collection::{Collection, Kind, OwnedCollection};
+use crate::store::collection::{Collection, Element, Kind, OwnedCollection, Run};
 
 /// How much travels, or still may.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -14,9 +16,14 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// For the sources of one command, and again for its result. They are unpacked in one turn,
-    /// which must stay well below a lease.
+    /// For the sources of one command, and again for its result. They are worked through in one
+    /// turn, for which the other clients of a shard wait.
     pub(crate) const MAX: Self = Self { elements: 250_000, bytes: 16 << 20 };
+
+    /// One number by which loads are compared: at the limit, elements weigh as much as bytes.
+    pub(super) fn weight(self) -> usize {
+        self.bytes.max(self.elements * (Self::MAX.bytes / Self::MAX.elements))
+    }
 
     /// What is left of it without `other`, if that fits.
     pub(crate) fn less(self, other: Self) -> Option<Self> {
@@ -33,18 +40,60 @@ impl Load {
 }
 
 /// Packs a collection, if there is `room` for it, which gets less by it.
-pub(super) fn pack(collection: Collection<'_>, room: &mut Load) -> Result<Vec<u8>, Refusal> {
-    let (elements, mut parcel) = (collection.len(), vec![collection.kind() as u8]);
-    if elements <= room.elements {
-        collection.write(0, room.bytes + 1, &mut parcel);
+pub(super) fn pack(collection: Collection<'_>, room: &mut Load) -> Option<Vec<u8>> {
+    *room = room.less(Load { elements: collection.len(), bytes: 0 })?;
+    let mut packed = vec![collection.kind() as u8];
+    for element in collection.iter() {
+        room.bytes = room.bytes.checked_sub(element.name.len() + element.value.len())?;
+        element.write(&mut packed);
     }
-    *room = room.less(Load { elements, bytes: parcel.len() }).ok_or(Refusal::TooHeavy)?;
-    Ok(parcel)
+    Some(packed)
 }
 
-pub(super) fn unpack(parcel: &[u8], keyspace: &Keyspace<'_>) -> Result<OwnedCollection, Refusal> {
-    let (kind, operations) = parcel.split_first().ok_or(Refusal::Malformed)?;
-    let kind = Kind::of_number(*kind).ok_or(Refusal::Malformed)?;
-    let (collection, read) = keyspace.build(kind, |editor| editor.repeat(operations));
-    read.map(|()| collection).ok_or(Refusal::Malformed)
+/// What was packed, read where it lies: to make a collection of it takes many times as long.
+#[derive(Debug)]
+pub(super) struct Parcel<'a> {
+    pub(super) kind: Kind,
+    pub(super) elements: Vec<Element<'a>>,
+    /// Their indices in the order of their names, once one is looked for.
+    by_name: OnceCell<Vec<usize>>,
+}
+
+impl<'a> Parcel<'a> {
+    pub(super) fn open(packed: &'a [u8]) -> Result<Self, Refusal> {
+        let (kind, rest) = packed.split_first().ok_or(Refusal::Malformed)?;
+        let kind = Kind::of_number(*kind).ok_or(Refusal::Malformed)?;
+        let (mut rest, mut elements) = (Run(rest), Vec::new());
+        while !rest.0.is_empty() {
+            let element = rest.next().filter(|element| !element.score().is_nan());
+            elements.push(element.ok_or(Refusal::Malformed)?);
+        }
+        Ok(Self { kind, elements, by_name: OnceCell::new() })
+    }
+
+    /// The value of a member.
+    pub(super) fn get(&self, name: &[u8]) -> Option<&'a [u8]> {
+        let name_at = |index: &usize| self.elements[*index].name;
+        let by_name = self.by_name.get_or_init(|| {
+            let mut indices: Vec<_> = (0..self.elements.len()).collect();
+            indices.sort_unstable_by_key(name_at);
+            indices
+        });
+        let found = by_name.binary_search_by_key(&name, name_at).ok()?;
+        Some(self.elements[by_name[found]].value)
+    }
+
+    pub(super) fn to_collection(&self, keyspace: &Keyspace<'_>) -> OwnedCollection {
+        let (collection, ()) = keyspace.build(self.kind, |editor| {
+            for (index, element) in self.elements.iter().enumerate() {
+                match self.kind {
+                    Kind::List => editor.insert(index, element.name),
+                    Kind::Set => _ = editor.add(element.name),
+                    Kind::SortedSet => _ = editor.set_score(element.name, element.score()),
+                    Kind::Hash => _ = editor.set(element.name, element.value),
+                }
+            }
+        });
+        collection
+    }
 }

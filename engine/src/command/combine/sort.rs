@@ -43,10 +43,10 @@ enum Weight<'a> {
 pub(super) fn sort(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
     let mut options = Options::parse(&operands.args)?;
     let slot = operands.keyspace.database().home(operands.args.get(1));
-    let (sources, _) = operands.sources(1..2, &[Kind::List, Kind::Set, Kind::SortedSet])?;
-    options.suit(sources[0].kind());
+    let (source, _) = operands.own(1, &[Kind::List, Kind::Set, Kind::SortedSet])?;
+    options.suit(source.kind());
     // Copied, since looking another key up may delete it, and so move this one.
-    let copies = options.candidates(sources[0]);
+    let copies = options.candidates(source);
     let (mut elements, keyspace): (Vec<_>, _) =
         (copies.iter().map(Vec::as_slice).collect(), &mut *operands.keyspace);
     if let Some(by) = options.by {

@@ -8,6 +8,7 @@ use super::algebra::{Formula, Member, Operator};
 use super::counts::limit;
 use super::operands::{ANY_SET, Operands};
 use super::refusal::{Outcome, Refusal, SYNTAX};
+use super::source::Source;
 use crate::command::bad_argument::integer;
 use crate::command::collections::arguments::{is, one_of};
 use crate::command::collections::listing::Form;
@@ -16,7 +17,7 @@ use crate::command::collections::selection::Selection;
 use crate::command::key_spec::counted;
 use crate::keyspace::Keyspace;
 use crate::resp::{Args, Reply};
-use crate::store::collection::{Collection, Element, Kind, OwnedCollection};
+use crate::store::collection::{Element, Kind, OwnedCollection};
 
 /// `numkeys key [key ...] [options]`
 pub(super) fn tell(
@@ -61,8 +62,8 @@ pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> O
 /// `destination source start stop [options]`
 pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
     let selection = Selection::for_store(&operands.args)?;
-    let (sources, keyspace) = operands.sources(2..3, &[Kind::SortedSet])?;
-    let range = sources[0].range(selection.ranks(sources[0]));
+    let (source, keyspace) = operands.own(2, &[Kind::SortedSet])?;
+    let range = source.range(selection.ranks(source));
     let result = built(range.map(|element| (element.name, element.score())), keyspace);
     operands.store(operands.args.get(1), result, reply)
 }
@@ -79,7 +80,7 @@ fn keys(args: &Args<'_>, index: usize) -> Result<Range<usize>, Refusal> {
 /// last is for a command whose reply has a `form`.
 fn combined<'a, 'w>(
     operator: Operator,
-    sources: Vec<Collection<'a>>,
+    sources: Vec<Source<'a>>,
     mut options: impl ExactSizeIterator<Item = &'w [u8]>,
     mut form: Option<&mut Form>,
 ) -> Result<Vec<Member<'a>>, Refusal> {

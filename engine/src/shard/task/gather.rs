@@ -3,6 +3,7 @@
 //!
 //! Each slot is read once, at one instant, and one change replaces the destination. A destination
 //! that is also a source is always at home, so nothing that others write to it meanwhile is lost.
+//! Else the heaviest sources are, unless all others are light.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,9 @@ use crate::resp::{OwnedArgs, Reply, value};
 /// Slots that are asked at once. Each may send all that there is room for.
 const ASKED_MAX: usize = 4;
 
+/// What travels sooner than it is found out whether something else would be lighter.
+const LIGHT: Load = Load { elements: 512, bytes: 32 << 10 };
+
 /// A gathered command under way.
 #[derive(Debug)]
 pub(crate) struct Gather {
@@ -29,8 +33,8 @@ pub(crate) struct Gather {
     /// Slots with the indices of their sources. A place in here is the number of a part.
     parts: Vec<(Slot, Vec<usize>)>,
     home: usize,
-    /// Whether the command may still go to a part that is too heavy to travel.
-    may_move: bool,
+    /// The parts that are not light, behind their weights.
+    heavy: BTreeSet<(i64, usize)>,
     unasked: Vec<usize>,
     /// Answers that are out.
     missing: usize,
@@ -43,11 +47,13 @@ pub(crate) struct Gather {
 
 #[derive(Debug)]
 enum Stage {
+    /// What is light is fetched, and of the rest its weight.
+    Weighing,
     Fetching,
-    /// The home or the destination is asked.
+    /// The home is asked.
     Executing,
-    /// This takes the result to its destination.
-    ToPut(Ask<'static>),
+    /// With what takes the result to its destination, until that is asked.
+    Putting(Option<Ask<'static>>),
     Replied(Vec<u8>),
 }
 
@@ -64,8 +70,9 @@ impl Gather {
         let destination = written.map(|index| (database.home(args.get(index)), index));
         let home = destination.and_then(|(own, _)| slots.keys().position(|slot| *slot == own));
         let home = home.unwrap_or(0);
+        let is_home_fixed = written.is_some_and(|index| sources.contains(args.get(index)));
         Self {
-            may_move: written.is_none_or(|index| !sources.contains(args.get(index))),
+            heavy: BTreeSet::new(),
             unasked: (0..slots.len()).filter(|part| *part != home).collect(),
             parts: slots.into_iter().collect(),
             args: kept,
@@ -76,7 +83,7 @@ impl Gather {
             room,
             brought: Vec::new(),
             brought_words: 0,
-            stage: Stage::Fetching,
+            stage: if is_home_fixed { Stage::Fetching } else { Stage::Weighing },
         }
     }
 
@@ -85,32 +92,39 @@ impl Gather {
     }
 
     pub(super) fn poll(&mut self) -> Vec<Ask<'static>> {
-        let (asks, stage) = match std::mem::replace(&mut self.stage, Stage::Executing) {
-            Stage::Fetching if self.unasked.is_empty() && self.missing == 0 => {
-                (vec![self.execution()], Stage::Executing)
+        let is_answered = self.unasked.is_empty() && self.missing == 0;
+        let asks = match &mut self.stage {
+            Stage::Weighing if is_answered => {
+                self.choose_home();
+                return self.poll();
             }
-            Stage::Fetching => {
+            Stage::Fetching if is_answered => {
+                self.stage = Stage::Executing;
+                vec![self.execution()]
+            }
+            Stage::Weighing | Stage::Fetching => {
                 let later = self.unasked.len().saturating_sub(ASKED_MAX - self.missing);
-                let next = self.unasked.split_off(later);
-                (next.into_iter().map(|part| self.fetch(part)).collect(), Stage::Fetching)
+                self.unasked.split_off(later).into_iter().map(|part| self.fetch(part)).collect()
             }
-            Stage::ToPut(ask) => (vec![ask], Stage::Executing),
-            waiting => (Vec::new(), waiting),
+            Stage::Putting(ask) => ask.take().into_iter().collect(),
+            Stage::Executing | Stage::Replied(_) => Vec::new(),
         };
-        (self.stage, self.missing) = (stage, self.missing + asks.len());
+        self.missing += asks.len();
         asks
     }
 
     pub(super) fn take(&mut self, part: u32, answer: &[u8]) {
         self.missing -= 1;
         match (&self.stage, self.destination.zip(value::bulk(answer))) {
-            (Stage::Fetching, _) => self.take_sources(part as usize, answer),
+            (Stage::Weighing | Stage::Fetching, _) => self.take_sources(part as usize, answer),
             (Stage::Executing, Some(((slot, index), parcel))) => {
                 let body = command(&[b"GATHER.PUT", self.args.args().get(index), parcel]);
-                self.stage = Stage::ToPut(Ask { write: true, ..self.ask(slot, body) });
+                self.stage = Stage::Putting(Some(Ask { write: true, ..self.ask(slot, body) }));
             }
-            (Stage::Executing, None) => self.stage = Stage::Replied(answer.to_vec()),
-            (Stage::ToPut(_) | Stage::Replied(_), _) => {}
+            (Stage::Executing | Stage::Putting(_), _) => {
+                self.stage = Stage::Replied(answer.to_vec());
+            }
+            (Stage::Replied(_), _) => {}
         }
     }
 
@@ -122,7 +136,8 @@ impl Gather {
 
     fn fetch(&self, part: usize) -> Ask<'static> {
         let ((slot, keys), args) = (&self.parts[part], self.args.args());
-        let [elements, bytes] = [self.room.elements, self.room.bytes].map(|it| it.to_string());
+        let room = if matches!(self.stage, Stage::Weighing) { LIGHT } else { self.room };
+        let [elements, bytes] = [room.elements, room.bytes].map(|it| it.to_string());
         let mut words = vec![&b"GATHER.GET"[..], elements.as_bytes(), bytes.as_bytes()];
         words.extend(keys.iter().map(|index| args.get(*index)));
         Ask { part: part as u32, ..self.ask(*slot, command(&words)) }
@@ -132,7 +147,8 @@ impl Gather {
         let Some(mut words) = value::array_items(answer) else { return self.refused(part, answer) };
         let elements = words.next().and_then(value::integer).unwrap_or(0) as usize;
         let Some(room) = self.room.less(Load { elements, bytes: answer.len() }) else {
-            return self.refused(part, &Load::refusal());
+            self.stage = Stage::Replied(Load::refusal());
+            return;
         };
         self.room = room;
         for word in words {
@@ -141,12 +157,25 @@ impl Gather {
         }
     }
 
-    fn refused(&mut self, part: usize, error: &[u8]) {
-        if error == Load::refusal() && std::mem::take(&mut self.may_move) {
-            self.unasked.push(std::mem::replace(&mut self.home, part));
-        } else {
-            self.stage = Stage::Replied(error.to_vec());
+    /// Takes in a weight or an error in place of sources.
+    fn refused(&mut self, part: usize, answer: &[u8]) {
+        match (value::integer(answer), &self.stage) {
+            (Some(weight), Stage::Weighing) => {
+                if self.heavy.is_empty() {
+                    // It may be the lighter one.
+                    self.unasked.push(self.home);
+                }
+                self.heavy.insert((weight, part));
+            }
+            (Some(_), _) => self.stage = Stage::Replied(Load::refusal()),
+            (None, _) => self.stage = Stage::Replied(answer.to_vec()),
         }
+    }
+
+    fn choose_home(&mut self) {
+        self.home = self.heavy.pop_last().map_or(self.home, |(_, part)| part);
+        self.unasked.extend(self.heavy.iter().map(|(_, part)| part));
+        self.stage = Stage::Fetching;
     }
 
     fn execution(&mut self) -> Ask<'static> {

@@ -98,7 +98,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Does what another editor has written down; `None` if that cannot be read to its end.
-    pub(crate) fn repeat(&mut self, operations: &[u8]) -> Option<()> {
+    pub(in crate::store) fn repeat(&mut self, operations: &[u8]) -> Option<()> {
         let (kind, mut rest) = (self.read().kind(), Run(operations));
         while !rest.0.is_empty() {
             self.apply(Operation::read(kind, &mut rest)?);

@@ -41,7 +41,7 @@ impl<'a> Element<'a> {
     }
 
     /// Appends it, packed.
-    pub(super) fn write(self, to: &mut Vec<u8>) {
+    pub(crate) fn write(self, to: &mut Vec<u8>) {
         write_number(2 * self.name.len() + usize::from(!self.value.is_empty()), to);
         if !self.value.is_empty() {
             write_number(self.value.len(), to);
@@ -80,7 +80,7 @@ impl Deref for PackedScore {
 
 /// Packed elements, one behind the other.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Run<'a>(pub(super) &'a [u8]);
+pub(crate) struct Run<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Run<'a> {
     /// Where the first element begins for which `is_it` holds, and that one; or where all end.

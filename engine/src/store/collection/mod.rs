@@ -19,6 +19,7 @@ mod view;
 
 pub use editor::Editor;
 pub use element::Element;
+pub(crate) use element::Run;
 pub use kind::{Kind, Unfit};
 pub(super) use large::Large;
 pub(super) use owned::Form;
