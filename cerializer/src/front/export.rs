@@ -111,7 +111,7 @@ impl Export {
                         None => self.write_long(key).await?,
                     },
                     Answer::Refused { reason: Reason::WrongType, .. } => {
-                        self.write_collection(key).await?
+                        self.write_collection(key).await?;
                     }
                     Answer::Absent => {}
                     other => return Err(refused(other)),

@@ -91,7 +91,7 @@ impl<'a> Scan<'a> {
             };
             match value::bulk(&got) {
                 Some(value) if self.fits(key, value.len()) => {
-                    self.target.put(key, value, expiry)?
+                    self.target.put(key, value, expiry)?;
                 }
                 Some(_) => self.target.leave_out(Reason::TooLong(self.target.string_bytes_max)),
                 None if error_code(&got) == Some("WRONGTYPE") => self.copy_others(&[key])?,
@@ -113,7 +113,7 @@ impl<'a> Scan<'a> {
                     bytes += size.min(BATCH_BYTES_AIM);
                 }
                 (Some(_), _) => {
-                    self.target.leave_out(Reason::TooLong(self.target.string_bytes_max))
+                    self.target.leave_out(Reason::TooLong(self.target.string_bytes_max));
                 }
                 // A string is a new key by now, which no scan is sure to meet.
                 (_, b"+none\r\n" | b"+string\r\n") => self.target.leave_out(Reason::Ended),
