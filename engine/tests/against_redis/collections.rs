@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use piccolo_engine::command::{self, spec::Group};
 use piccolo_engine::resp::value;
+use piccolo_schema::time::UnixMillis;
 
 use crate::draw::Random;
 use crate::grammar::Grammar;
@@ -20,8 +21,9 @@ const KEYS: &str = "{t}h {t}l {t}l2 {t}s {t}s2 {t}z {t}z2 {t}lex {t}a {t}b s3 z3
 fn random_commands_on_collections_give_the_replies_of_redis() {
     let (redis, grammar) = (Redis::start("collections"), Grammar::new(RULES));
     let mut connection = redis.connect();
-    let mut node = Node::start(connection.now());
     for seed in seeds() {
+        // What SPOP draws depends on the time and on all before it, and a replay needs the same.
+        let mut node = Node::start(UnixMillis(1 << 40));
         let hello = words(["HELLO", if seed % 2 == 0 { "2" } else { "3" }]);
         node.ask(&hello);
         connection.ask(&hello);

@@ -314,7 +314,7 @@ fn command_info_is_that_of_redis() {
     for command in every.flat_map(|command| std::iter::once(command).chain(command.subcommands())) {
         let words = words(["COMMAND", "INFO", command.name]);
         let (ours, theirs) = (slot.ask(&words), connection.ask(&words));
-        // What came after 7.0 is not known to every redis-server 7. Some take other arguments since.
+        // What came after 7.0 is not known to every redis-server 7. Some arities have changed.
         let later = command.since > "7.0.0"
             || ["command|getkeys", "zrank", "zrevrank"].contains(&command.name);
         if !later {

@@ -44,7 +44,7 @@ pub(super) fn sort(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Ou
     let mut options = Options::parse(&operands.args)?;
     let slot = operands.keyspace.database().home(operands.args.get(1));
     let (source, _) = operands.own(1, &[Kind::List, Kind::Set, Kind::SortedSet])?;
-    options.suit(source.kind());
+    options.suit(source.kind(), reply.is_for_script());
     // Copied, since looking another key up may delete it, and so move this one.
     let copies = options.candidates(source);
     let (mut elements, keyspace): (Vec<_>, _) =
@@ -78,10 +78,7 @@ fn tell<'a>(
 ) -> Outcome {
     reply.array(count_fitting(found.clone().map(told_bytes), reply)?);
     for value in found {
-        match value {
-            Some(value) => reply.bulk(value),
-            None => reply.null(),
-        }
+        reply.bulk_or_null(value);
     }
     Ok(())
 }
@@ -127,11 +124,11 @@ impl<'a> Options<'a> {
         Ok(said)
     }
 
-    /// A set has no order to keep or to reverse, so what is stored of it is sorted as text.
-    fn suit(&mut self, kind: Kind) {
-        match (kind, self.by, self.destination) {
-            (Kind::Set, None, Some(_)) => (self.by, self.is_alpha) = (Some(Pattern::Itself), true),
-            (Kind::Set, None, None) => self.is_descending = false,
+    /// A set has no order to keep or to reverse, so it is sorted as text for STORE and for scripts.
+    fn suit(&mut self, kind: Kind, is_for_script: bool) {
+        match (kind, self.by, self.destination.is_some() || is_for_script) {
+            (Kind::Set, None, true) => (self.by, self.is_alpha) = (Some(Pattern::Itself), true),
+            (Kind::Set, None, false) => self.is_descending = false,
             _ => {}
         }
     }
