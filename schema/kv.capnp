@@ -19,6 +19,8 @@ struct Frame {
     replies @4 :List(Reply);   # in the order of the requests
     poll @5 :Poll;
     news @6 :News;
+    gets @7 :Gets;
+    entries @8 :Entries;
   }
 }
 
@@ -179,6 +181,40 @@ enum Reason {
   busy @5;                     # too much waits; try again
   unauthorised @6;
   leaving @7;                  # this node takes no new connections
+}
+
+# Flat frames mean what requests and replies mean, and may stand anywhere among them, for a reader
+# whose welcome or hello has feature bit 10. A row has no pointer, which makes it cheap: its bytes
+# begin where those of the row before end.
+
+struct Gets {
+  rows @0 :List(GetRow);
+  keys @1 :Data;
+}
+
+struct GetRow {
+  id @0 :UInt64;
+  keyEnd @1 :UInt32;
+  database @2 :UInt8;
+  union {                      # as in Get
+    whole @3 :Void;
+    head @4 :Void;
+    upTo @5 :UInt32;
+  }
+}
+
+struct Entries {
+  rows @0 :List(EntryRow);
+  texts @1 :Data;              # of each row its metadata, then its whole value
+}
+
+struct EntryRow {
+  id @0 :UInt64;
+  version @1 :UInt64;
+  expiresAtMs @2 :UInt64;      # Unix time; 0: never
+  textsEnd @3 :UInt32;
+  metaBytes @4 :UInt8;
+  absent @5 :Bool;             # no such key
 }
 
 # Watching (docs/watchers.md). Where hello and welcome have feature bit 9, the client sends nothing

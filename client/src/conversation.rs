@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::DATABASES;
+use piccolo_schema::features::{DATABASES, FLAT_READS};
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::kv::{
     self, Answer, Entry, Item, Malformed, Op, PROTOCOL, Reason, Reply, Request, RequestBatch, Set,
@@ -158,7 +158,7 @@ struct Waiting {
 impl Conversation {
     /// Begins with the greeting in the output. Requests may be asked at once.
     pub fn new(greeting: Greeting) -> Self {
-        let (pieces, outbox) = (greeting.pieces, greeting.hello(0));
+        let (pieces, outbox) = (greeting.pieces, greeting.hello(FLAT_READS));
         Self {
             pieces,
             host: None,
@@ -213,6 +213,7 @@ impl Conversation {
     /// # Errors
     ///
     /// Nothing was asked, and why.
+    #[inline]
     pub fn ask(&mut self, key: &[u8], op: Op<'_>) -> Result<u64, Unasked> {
         let bytes = key.len() + self.check(key, &op)?;
         if self.owing > 0 {
@@ -236,6 +237,7 @@ impl Conversation {
     }
 
     /// Bytes of the texts of a request, if it may be sent at all.
+    #[inline]
     fn check(&self, key: &[u8], op: &Op<'_>) -> Result<usize, Unasked> {
         let value_max = self.host.as_ref().map_or(VALUE_BYTES_MAX, |host| host.value_bytes_max);
         within("a key", key.len(), KEY_BYTES_MAX)?;
@@ -404,6 +406,9 @@ impl Conversation {
                     value_bytes_max: (welcome.value_bytes_max as usize).min(VALUE_BYTES_MAX),
                 });
                 self.has_databases = welcome.features & DATABASES != 0;
+                if welcome.features & FLAT_READS != 0 {
+                    self.batch.allow_flat();
+                }
                 take(Event::Welcome);
                 Ok(())
             }

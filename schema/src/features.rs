@@ -35,6 +35,9 @@ pub const BRINGS_ENTRIES: u64 = 1 << 8;
 /// It answers the polls of watchers. Said to native clients alone, and by one that is a watcher.
 pub const WATCHING: u64 = 1 << 9;
 
+/// It reads flat frames of gets or of their replies. Said between native clients and nodes alone.
+pub const FLAT_READS: u64 = 1 << 10;
+
 /// What this build can do.
 pub const SPOKEN: u64 = DATABASES
     | SCRIPT_TEXTS

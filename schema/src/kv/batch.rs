@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::flat::{self, EntryRow, GetRow, Run};
 use super::write::{
     HEAD_BYTES, message, put_reply, put_request, reply_bytes, request_bytes, write_reply,
     write_request_in,
@@ -17,6 +18,8 @@ use crate::limits::{FRAME_BYTES_AIM, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
 pub struct RequestBatch {
     texts: Texts,
     heads: Vec<RequestHead>,
+    /// What is said behind the heads.
+    run: Run<GetRow>,
     database: Database,
 }
 
@@ -25,9 +28,17 @@ pub struct RequestBatch {
 pub struct ReplyBatch {
     texts: Texts,
     heads: Vec<ReplyHead>,
+    /// What is said behind the heads.
+    run: Run<EntryRow>,
 }
 
 impl RequestBatch {
+    /// Has runs of gets written as flat frames, for a reader that has said
+    /// [`FLAT_READS`](crate::features::FLAT_READS).
+    pub fn allow_flat(&mut self) {
+        self.run.is_allowed = true;
+    }
+
     /// Has the requests that are added from now on mean this database.
     pub fn select(&mut self, database: Database) {
         self.database = database;
@@ -35,19 +46,31 @@ impl RequestBatch {
 
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty()
+        self.heads.is_empty() && self.run.is_empty()
     }
 
     /// Requests gathered.
     pub fn len(&self) -> usize {
-        self.heads.len()
+        self.heads.len() + self.run.len()
     }
 
     /// Adds a request. Its texts are copied; a long one goes to `stream` at once, behind
     /// everything gathered, and so does what is gathered when a frame is full.
+    #[inline]
     pub fn push(&mut self, request: &Request<'_>, stream: &mut Vec<u8>) {
+        let is_flat = self.run.takes(matches!(request.op, Op::Get(_)));
+        let (true, Op::Get(kind)) = (is_flat, &request.op) else {
+            return self.push_head(request, stream);
+        };
+        if self.run.is_full() {
+            self.write(stream);
+        }
+        self.run.push(request.id, self.database, request.key, *kind);
+    }
+
+    fn push_head(&mut self, request: &Request<'_>, stream: &mut Vec<u8>) {
         let bytes = request_bytes(request);
-        if self.texts.is_full(bytes, self.heads.len()) {
+        if !self.run.is_empty() || self.texts.is_full(bytes, self.heads.len()) {
             self.write(stream);
         }
         let op = match request.op {
@@ -74,9 +97,14 @@ impl RequestBatch {
         self.heads.push(RequestHead { id: request.id, database: self.database, key, op });
     }
 
-    /// Appends what is gathered to `stream` as one frame and starts anew. Writes nothing if there
-    /// is nothing.
+    /// Appends what is gathered to `stream` and starts anew: one frame, and one for a flat run.
+    /// Writes nothing if there is nothing.
     pub fn write(&mut self, stream: &mut Vec<u8>) {
+        self.write_heads(stream);
+        self.run.write(stream);
+    }
+
+    fn write_heads(&mut self, stream: &mut Vec<u8>) {
         if self.heads.is_empty() {
             return;
         }
@@ -93,21 +121,38 @@ impl RequestBatch {
 }
 
 impl ReplyBatch {
+    /// Has runs of entries written as flat frames, for a reader that has said
+    /// [`FLAT_READS`](crate::features::FLAT_READS).
+    pub fn allow_flat(&mut self) {
+        self.run.is_allowed = true;
+    }
+
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty()
+        self.heads.is_empty() && self.run.is_empty()
     }
 
     /// Replies gathered.
     pub fn len(&self) -> usize {
-        self.heads.len()
+        self.heads.len() + self.run.len()
     }
 
     /// Adds a reply. Its texts are copied; a long one goes to `stream` at once, behind everything
     /// gathered, and so does what is gathered when a frame is full.
+    #[inline]
     pub fn push(&mut self, reply: &Reply<'_>, stream: &mut Vec<u8>) {
+        if !self.run.takes(flat::fits(&reply.answer)) {
+            return self.push_head(reply, stream);
+        }
+        if self.run.is_full() {
+            self.write(stream);
+        }
+        self.run.push(reply);
+    }
+
+    fn push_head(&mut self, reply: &Reply<'_>, stream: &mut Vec<u8>) {
         let bytes = reply_bytes(reply);
-        if self.texts.is_full(bytes, self.heads.len()) {
+        if !self.run.is_empty() || self.texts.is_full(bytes, self.heads.len()) {
             self.write(stream);
         }
         let answer = match &reply.answer {
@@ -136,9 +181,14 @@ impl ReplyBatch {
         self.heads.push(ReplyHead { id: reply.id, answer });
     }
 
-    /// Appends what is gathered to `stream` as one frame and starts anew. Writes nothing if there
-    /// is nothing.
+    /// Appends what is gathered to `stream` and starts anew: one frame, and one for a flat run.
+    /// Writes nothing if there is nothing.
     pub fn write(&mut self, stream: &mut Vec<u8>) {
+        self.write_heads(stream);
+        self.run.write(stream);
+    }
+
+    fn write_heads(&mut self, stream: &mut Vec<u8>) {
         if self.heads.is_empty() {
             return;
         }

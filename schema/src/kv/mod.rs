@@ -13,6 +13,7 @@
 //! [`INLINE_BYTES_MAX`]: crate::limits::INLINE_BYTES_MAX
 
 mod batch;
+mod flat;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -35,7 +36,7 @@ pub const PROTOCOL: (u16, u16) = (1, 1);
 pub struct Hello<'a> {
     /// Oldest and newest version of the protocol that the client speaks.
     pub protocol: (u16, u16),
-    /// [`WATCHING`](crate::features::WATCHING), or nothing.
+    /// What the client is and reads: see [`features`](crate::features).
     pub features: u64,
     /// Empty for none.
     pub password: &'a [u8],

@@ -1,5 +1,7 @@
 //! A frame taken apart.
 
+mod flat;
+
 use capnp::message::Reader;
 use capnp::serialize::BufferSegments;
 
@@ -148,13 +150,16 @@ pub fn read_in(
         wire::frame::Poll(_) | wire::frame::News(_) => {
             return Err(capnp::Error::failed("the hello was no watcher's".to_owned()).into());
         }
+        wire::frame::Gets(gets) => {
+            return flat::read_gets(gets?, first, |of, request| take(of, Item::Request(request)));
+        }
+        wire::frame::Entries(entries) => return flat::read_entries(entries?, first, take),
         wire::frame::Requests(list) => {
             let list = list?;
             count("requests", list.len(), FRAME_ITEMS_MAX)?;
             for i in first..list.len() {
                 let request = list.get(i);
-                let unknown = || capnp::Error::failed("the databases are 0 to 31".to_owned());
-                let database = Database::new(request.get_database()).ok_or_else(unknown)?;
+                let database = read_database(request.get_database())?;
                 if !take(database, Item::Request(read_request(request, list.len() == 1)?)) {
                     return Ok(Some(i));
                 }
@@ -180,7 +185,13 @@ pub fn read_in(
 pub fn read_keys(frame: &[u8], first: u32, mut take: impl FnMut(&[u8]) -> bool) {
     let Ok(message) = open(frame) else { return };
     let Ok(root) = message.get_root::<wire::frame::Reader<'_>>() else { return };
-    let Ok(wire::frame::Requests(Ok(list))) = root.which() else { return };
+    let list = match root.which() {
+        Ok(wire::frame::Requests(Ok(list))) => list,
+        Ok(wire::frame::Gets(Ok(gets))) => {
+            return drop(flat::read_gets(gets, first, |_, request| take(request.key)));
+        }
+        _ => return,
+    };
     for i in first..list.len() {
         let Ok(key) = list.get(i).get_key() else { return };
         if !take(key) {
@@ -246,6 +257,12 @@ fn read_refusal(refusal: wire::refusal::Reader<'_>) -> Result<Refusal<'_>, Malfo
         Ok(wire::Reason::Leaving) => Reason::Leaving,
     };
     Ok(Refusal { reason, detail: refusal.get_detail()?.to_str()? })
+}
+
+#[inline]
+fn read_database(number: u8) -> capnp::Result<Database> {
+    let unknown = || capnp::Error::failed("the databases are 0 to 31".to_owned());
+    Database::new(number).ok_or_else(unknown)
 }
 
 fn read_request(request: wire::request::Reader<'_>, alone: bool) -> Result<Request<'_>, Malformed> {

@@ -1,3 +1,5 @@
+mod flat;
+
 use super::*;
 use crate::limits::{FRAME_BYTES_AIM, FRAME_BYTES_MAX, INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use proptest::prelude::*;

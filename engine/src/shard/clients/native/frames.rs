@@ -1,6 +1,6 @@
 //! The frames of a native client: preface, hello, then requests; and how its connection ends.
 
-use piccolo_schema::features::{DATABASES, WATCHING};
+use piccolo_schema::features::{DATABASES, FLAT_READS, WATCHING};
 use piccolo_schema::kv::{
     Extent, Hello, Item, Malformed, PREFACE, PROTOCOL, Reason, Refusal, Welcome,
 };
@@ -253,7 +253,7 @@ impl Clients {
         let name = name.unwrap_or_else(|| context.me.to_string());
         let welcome = Welcome {
             protocol: newest.min(PROTOCOL.1),
-            features: DATABASES | WATCHING,
+            features: DATABASES | WATCHING | FLAT_READS,
             cluster: context.cluster,
             node: &name,
             value_bytes_max: context.settings.limits.bulk_bytes_max as u32,
@@ -265,6 +265,9 @@ impl Clients {
         if let Some(native) = &mut session.native {
             native.greeted = true;
             native.is_watcher = hello.features & WATCHING != 0;
+            if hello.features & FLAT_READS != 0 {
+                native.batch.allow_flat();
+            }
         }
         kv::write_welcome(&welcome, &mut outbox.bytes);
         Ok(())

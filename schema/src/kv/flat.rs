@@ -1,0 +1,161 @@
+//! Runs of gets, and of their replies, gathered for flat frames: a row of numbers for each, and
+//! the texts of all in one piece. What is dear in Cap'n Proto is the pointer, and a row has none.
+
+use super::write::message;
+use super::{Answer, Entry, GetKind, Reply, Value};
+use crate::database::Database;
+use crate::framing;
+use crate::kv_capnp as wire;
+use crate::limits::INLINE_BYTES_MAX;
+
+/// Reads in a row behind which the next are flat. Each change of form takes another frame, which
+/// costs what several flat reads save.
+pub(super) const RUN_MIN: usize = 16;
+
+/// Bytes with which a frame is full: it stays in the processor's cache from copy to copy.
+const FULL_BYTES: usize = 32 << 10;
+
+/// Rows that wait for their frame.
+#[derive(Debug)]
+pub(super) struct Run<R> {
+    /// The other side reads flat frames.
+    pub(super) is_allowed: bool,
+    /// Reads since anything else was said, counted up to [`RUN_MIN`].
+    reads: usize,
+    rows: Vec<R>,
+    texts: Vec<u8>,
+}
+
+#[derive(Debug)]
+pub(super) struct GetRow {
+    id: u64,
+    key_end: u32,
+    database: Database,
+    kind: GetKind,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct EntryRow {
+    id: u64,
+    version: u64,
+    expires_at_ms: u64,
+    texts_end: u32,
+    meta_bytes: u8,
+    is_absent: bool,
+}
+
+impl<R> Default for Run<R> {
+    fn default() -> Self {
+        Self { is_allowed: false, reads: 0, rows: Vec::new(), texts: Vec::new() }
+    }
+}
+
+impl<R> Run<R> {
+    /// Counts what is said next, and tells whether it is to be flat.
+    pub(super) fn takes(&mut self, is_read: bool) -> bool {
+        let is_long = self.reads == RUN_MIN;
+        self.reads = if is_read { RUN_MIN.min(self.reads + 1) } else { 0 };
+        is_read && is_long && self.is_allowed
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes() >= FULL_BYTES
+    }
+
+    fn bytes(&self) -> usize {
+        self.texts.len() + size_of_val(&*self.rows)
+    }
+
+    fn write_with(&mut self, stream: &mut Vec<u8>, put: impl Fn(&Self, wire::frame::Builder<'_>)) {
+        if self.is_empty() {
+            return;
+        }
+        let mut message = message(self.bytes());
+        put(self, message.init_root());
+        framing::append(&message, stream);
+        self.rows.clear();
+        self.texts.clear();
+    }
+}
+
+impl Run<GetRow> {
+    #[inline]
+    pub(super) fn push(&mut self, id: u64, database: Database, key: &[u8], kind: GetKind) {
+        self.texts.extend_from_slice(key);
+        self.rows.push(GetRow { id, key_end: self.texts.len() as u32, database, kind });
+    }
+
+    pub(super) fn write(&mut self, stream: &mut Vec<u8>) {
+        self.write_with(stream, |run, frame| {
+            let mut gets = frame.init_gets();
+            gets.set_keys(&run.texts);
+            let mut list = gets.init_rows(run.len() as u32);
+            for (at, row) in (0..).zip(&run.rows) {
+                let mut to = list.reborrow().get(at);
+                to.set_id(row.id);
+                to.set_key_end(row.key_end);
+                to.set_database(row.database.number());
+                match row.kind {
+                    GetKind::Whole => to.set_whole(()),
+                    GetKind::Head => to.set_head(()),
+                    GetKind::UpTo(bytes) => to.set_up_to(bytes),
+                }
+            }
+        });
+    }
+}
+
+impl Run<EntryRow> {
+    /// Adds a reply whose answer [`fits`].
+    #[inline]
+    pub(super) fn push(&mut self, reply: &Reply<'_>) {
+        let mut row = EntryRow { id: reply.id, ..EntryRow::default() };
+        if let Answer::Entry(entry @ Entry { value: Some(Value::Here(value)), .. }) = &reply.answer
+        {
+            (row.version, row.expires_at_ms) = (entry.version, entry.expires_at_ms);
+            row.meta_bytes = entry.meta.len() as u8;
+            self.texts.extend_from_slice(entry.meta);
+            self.texts.extend_from_slice(value);
+        } else {
+            row.is_absent = true;
+        }
+        row.texts_end = self.texts.len() as u32;
+        self.rows.push(row);
+    }
+
+    pub(super) fn write(&mut self, stream: &mut Vec<u8>) {
+        self.write_with(stream, |run, frame| {
+            let mut entries = frame.init_entries();
+            entries.set_texts(&run.texts);
+            let mut list = entries.init_rows(run.len() as u32);
+            for (at, row) in (0..).zip(&run.rows) {
+                let mut to = list.reborrow().get(at);
+                to.set_id(row.id);
+                to.set_version(row.version);
+                to.set_expires_at_ms(row.expires_at_ms);
+                to.set_texts_end(row.texts_end);
+                to.set_meta_bytes(row.meta_bytes);
+                to.set_absent(row.is_absent);
+            }
+        });
+    }
+}
+
+/// Whether a row can say it.
+#[inline]
+pub(super) fn fits(answer: &Answer<'_>) -> bool {
+    match answer {
+        Answer::Entry(Entry { value: Some(Value::Here(value)), meta, .. }) => {
+            value.len() <= INLINE_BYTES_MAX && u8::try_from(meta.len()).is_ok()
+        }
+        other => matches!(other, Answer::Absent),
+    }
+}

@@ -1,0 +1,80 @@
+//! Flat frames taken apart, into the items that other frames would have held.
+
+use super::{Malformed, bounded, count, read_database};
+use crate::database::Database;
+use crate::kv::{Answer, Entry, GetKind, Item, Op, Reply, Request, Value};
+use crate::kv_capnp as wire;
+use crate::limits::{FRAME_ITEMS_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX};
+
+pub(super) fn read_gets(
+    gets: wire::gets::Reader<'_>,
+    first: u32,
+    mut take: impl FnMut(Database, Request<'_>) -> bool,
+) -> Result<Option<u32>, Malformed> {
+    let rows = gets.get_rows()?;
+    count("requests", rows.len(), FRAME_ITEMS_MAX)?;
+    let before = first.checked_sub(1).and_then(|at| rows.try_get(at));
+    let start = before.map_or(0, wire::get_row::Reader::get_key_end);
+    let mut keys = Texts { all: gets.get_keys()?, start };
+    for at in first..rows.len() {
+        let row = rows.get(at);
+        let key = keys.up_to(row.get_key_end()).ok_or_else(misplaced)?;
+        bounded("a key", key.len(), KEY_BYTES_MAX)?;
+        let op = Op::Get(match row.which()? {
+            wire::get_row::Whole(()) => GetKind::Whole,
+            wire::get_row::Head(()) => GetKind::Head,
+            wire::get_row::UpTo(bytes) => GetKind::UpTo(bytes),
+        });
+        if !take(read_database(row.get_database())?, Request { id: row.get_id(), key, op }) {
+            return Ok(Some(at));
+        }
+    }
+    Ok(None)
+}
+
+pub(super) fn read_entries(
+    entries: wire::entries::Reader<'_>,
+    first: u32,
+    mut take: impl FnMut(Database, Item<'_>) -> bool,
+) -> Result<Option<u32>, Malformed> {
+    let rows = entries.get_rows()?;
+    count("replies", rows.len(), FRAME_ITEMS_MAX)?;
+    let before = first.checked_sub(1).and_then(|at| rows.try_get(at));
+    let start = before.map_or(0, wire::entry_row::Reader::get_texts_end);
+    let mut texts = Texts { all: entries.get_texts()?, start };
+    for at in first..rows.len() {
+        let row = rows.get(at);
+        let both = texts.up_to(row.get_texts_end());
+        let parted = both.and_then(|both| both.split_at_checked(row.get_meta_bytes().into()));
+        let (meta, value) = parted.ok_or_else(misplaced)?;
+        bounded("a value in a frame", value.len(), INLINE_BYTES_MAX)?;
+        let entry = Entry {
+            version: row.get_version(),
+            expires_at_ms: row.get_expires_at_ms(),
+            meta,
+            value_bytes: value.len() as u32,
+            value: Some(Value::Here(value)),
+        };
+        let answer = if row.get_absent() { Answer::Absent } else { Answer::Entry(entry) };
+        if !take(Database::FIRST, Item::Reply(Reply { id: row.get_id(), answer })) {
+            return Ok(Some(at));
+        }
+    }
+    Ok(None)
+}
+
+/// Each text begins where the one before ends, so that a short frame cannot stand for much.
+struct Texts<'a> {
+    all: &'a [u8],
+    start: u32,
+}
+
+impl<'a> Texts<'a> {
+    fn up_to(&mut self, end: u32) -> Option<&'a [u8]> {
+        self.all.get(std::mem::replace(&mut self.start, end) as usize..end as usize)
+    }
+}
+
+fn misplaced() -> capnp::Error {
+    capnp::Error::failed("a row names bytes that are not its own".to_owned())
+}

@@ -1,0 +1,105 @@
+//! Flat frames say what the others say.
+
+use super::*;
+use crate::database::Database;
+use crate::kv::flat::RUN_MIN;
+use crate::{framing, kv_capnp as wire};
+
+/// Runs of reads, with anything between them.
+fn runs() -> impl Strategy<Value = (Vec<Sent>, bool)> {
+    let one = (sent(), prop::bool::weighted(0.97));
+    (prop::collection::vec(one, 1..4 * RUN_MIN), any::<bool>()).prop_map(|(all, are_replies)| {
+        let reads = if are_replies { [0, 8, 8] } else { [0, 1, 2] };
+        let mostly_read = |(sent, is_read): (Sent, bool)| Sent {
+            op: if is_read { reads[usize::from(sent.op % 3)] } else { sent.op },
+            ..sent
+        };
+        (all.into_iter().map(mostly_read).collect(), are_replies)
+    })
+}
+
+fn frames(all: &[Sent], are_replies: bool, is_flat: bool) -> Vec<Vec<u8>> {
+    let (mut requests, mut replies) = (RequestBatch::default(), ReplyBatch::default());
+    if is_flat {
+        requests.allow_flat();
+        replies.allow_flat();
+    }
+    let (mut stream, mut frames) = (Vec::new(), Vec::new());
+    for sent in all {
+        if are_replies {
+            replies.push(&sent.reply(), &mut stream);
+        } else {
+            requests.select(Database::new(sent.id % 32).unwrap());
+            requests.push(&sent.request(), &mut stream);
+        }
+    }
+    requests.write(&mut stream);
+    replies.write(&mut stream);
+    while let Some(Extent { frame, behind }) = extent(&stream, FRAME_BYTES_MAX).unwrap() {
+        frames.push(stream.drain(..frame + behind).take(frame).collect());
+    }
+    frames
+}
+
+/// The items, read by one who stops after every `step` of them.
+fn said(frames: &[Vec<u8>], step: usize) -> Vec<String> {
+    let mut said = Vec::new();
+    for frame in frames {
+        let mut next = Some(0);
+        while let Some(first) = next {
+            let end = said.len() + step;
+            let take = |database: Database, item: Item<'_>| {
+                (said.len() < end).then(|| said.push(format!("{database} {item:?}"))).is_some()
+            };
+            next = read_in(frame, first, take).unwrap();
+        }
+    }
+    said
+}
+
+fn is_flat(frame: &[u8]) -> bool {
+    let message = framing::open(frame).unwrap();
+    let kind = message.get_root::<wire::frame::Reader<'_>>().unwrap().which();
+    matches!(kind, Ok(wire::frame::Gets(_) | wire::frame::Entries(_)))
+}
+
+proptest! {
+    #[test]
+    fn the_same_arrives_in_the_same_order((all, are_replies) in runs(), step in 1..20_usize) {
+        let told = |is_flat| said(&frames(&all, are_replies, is_flat), step);
+        prop_assert_eq!(told(true), told(false));
+    }
+
+    #[test]
+    fn a_run_is_flat_only_for_who_reads_that(sent in sent(), are_replies: bool, reads_flat: bool) {
+        let all = vec![Sent { op: 0, ..sent }; RUN_MIN + 1];
+        let frames = frames(&all, are_replies, reads_flat);
+        prop_assert_eq!(frames.iter().any(|frame| is_flat(frame)), reads_flat);
+    }
+
+    #[test]
+    fn flipped_frames_are_read_or_refused(
+        (all, are_replies) in runs(), at: prop::sample::Index, flip: u8, first in 0..9_u32,
+    ) {
+        for mut frame in frames(&all, are_replies, true) {
+            *at.get_mut(&mut frame) ^= flip;
+            survey(&frame);
+            read_keys(&frame, first, |_| true);
+        }
+    }
+}
+
+#[test]
+fn rows_neither_share_bytes_nor_reach_beyond_them() {
+    for (ends, is_sound) in [([2, 2, 4], true), ([4, 0, 4], false), ([1, 2, 5], false)] {
+        let (mut message, mut frame) = (capnp::message::Builder::new_default(), Vec::new());
+        let mut gets = message.init_root::<wire::frame::Builder<'_>>().init_gets();
+        gets.set_keys(b"abcd");
+        let mut rows = gets.init_rows(3);
+        for (at, end) in (0..).zip(ends) {
+            rows.reborrow().get(at).set_key_end(end);
+        }
+        framing::append(&message, &mut frame);
+        assert_eq!(read(&frame, |_| ()).is_ok(), is_sound, "{ends:?}");
+    }
+}
