@@ -75,6 +75,18 @@ def test_items_of_one_key_run_in_order(rest):
     assert [one["value"] for one in results] == [at // 50 + 1 for at in range(1000)]
 
 
+def test_many_reads_say_what_single_ones_say(rest):
+    values = [b"", b"plain", b'"quoted"\n', b"\xff", b"v" * 1025, b"v" * 65_537]
+    for at in range(60):
+        rest.put(f"k{at}", values[at % (6 if at < 6 else 5)], Content_Type=f"a/{at}")
+    keys = [f"k{at}" for at in range(70)]
+    singles = [rest.get(key, Accept="application/json") for key in keys]
+    wanted = [{"status": single.status, **single.json} for single in singles] * 10
+    reads = [op("get", key) for key in keys] * 10
+    assert rest.batch(reads) == wanted
+    assert rest.batch([*reads, op("incr", "n")])[:-1] == wanted
+
+
 def test_a_batch_with_a_senseless_item_does_nothing(rest):
     for items, named in [
         ([op("incr", "k", ttl_ms=5)], "ops[1]: this operation takes no ttl_ms"),

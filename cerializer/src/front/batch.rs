@@ -2,20 +2,23 @@
 
 use hyper::header::ETAG;
 use hyper::{Request, StatusCode};
+use piccolo_schema::kv::{self, Value};
 use serde::Serialize;
 
-use super::body::{WHOLE_BYTES_MAX, refused};
+use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, refused};
 use super::budget::{DOCUMENT_BYTES_MAX, Share};
 use super::inbound::Inbound;
 use super::representation::facts;
 use super::service::Service;
-use crate::clock::stopwatch;
-use crate::http::envelope::{self, append};
+use super::wave::Wave;
+use crate::clock::{stopwatch, wall_ms};
+use crate::http::envelope::{self, AROUND_BYTES, Facts, append};
 use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
 use crate::http::{item, query, route, tag};
 use crate::upstream::answer::{Answer, Entry};
+use crate::upstream::answers::Answers;
 
 /// What a write has done.
 #[derive(Default, Serialize)]
@@ -45,19 +48,14 @@ impl Service {
         let deadline = stopwatch() + self.body_timeout;
         let mut left = operations.as_slice();
         while !left.is_empty() {
-            let answers = if stopwatch() < deadline {
-                self.wave(left).await
+            let wave = if stopwatch() < deadline {
+                self.send_wave(left).await
             } else {
-                vec![Err(Problem::new(Kind::Busy, "not tried: the batch took too long"))]
+                let late = Problem::new(Kind::Busy, "not tried: the batch took too long");
+                Wave::alike(left, Err(late))
             };
-            let wave;
-            (wave, left) = left.split_at(answers.len());
-            for (operation, answer) in wave.iter().zip(answers) {
-                if let Err(problem) = self.conclude(operation, answer, &mut results).await {
-                    problem.append(&mut results.text);
-                }
-                results.text.push(b',');
-            }
+            left = &left[wave.operations.len()..];
+            self.conclude_all(wave, &mut results).await;
         }
         results.text.pop_if(|last| *last == b',');
         results.text.extend_from_slice(b"]}");
@@ -73,6 +71,21 @@ impl Service {
         let mut reply = results.reply();
         reply.headers_mut().extend(version.map(|version| (ETAG, tag::value(version))));
         Ok(reply)
+    }
+
+    async fn conclude_all(&self, mut wave: Wave<'_>, results: &mut Results<'_>) {
+        let expected =
+            wave.answers().map_or(0, Answers::short_bytes) + wave.operations.len() * AROUND_BYTES;
+        results.text.reserve(expected.min(SMALL_BYTES_MAX as usize));
+        for (at, operation) in wave.operations.iter().enumerate() {
+            let short = wave.answers().and_then(|answers| answers.short(at));
+            if !short.is_some_and(|entry| results.add_short(operation, &entry))
+                && let Err(problem) = self.conclude(operation, wave.take(at), results).await
+            {
+                problem.append(&mut results.text);
+            }
+            results.text.push(b',');
+        }
     }
 
     /// Does what its wave has left of `operation`, and adds the result. Returns the version that it
@@ -96,14 +109,33 @@ impl Service {
             }
             (answer, action) => return results.add_written(action, answer),
         };
-        results.text.extend_from_slice(br#"{"status":200,"#);
-        envelope::append_fields(key, &value, &facts(&entry), &mut results.text);
-        results.text.push(b'}');
+        results.add_value(key, &value, &facts(&entry));
         Ok(None)
     }
 }
 
 impl Results<'_> {
+    /// Adds the result of a `get` without measuring it, if there is room for the longest that it
+    /// could be. Returns whether it has.
+    fn add_short(&mut self, operation: &Operation<'_>, entry: &kv::Entry<'_>) -> bool {
+        let (Action::Get, Some(Value::Here(value))) = (&operation.action, entry.value) else {
+            return false;
+        };
+        let bytes = self.text.len() + envelope::bytes_worst(&operation.key, value, entry.meta);
+        let fits = bytes <= DOCUMENT_BYTES_MAX && self.share.cover(bytes).is_ok();
+        if fits {
+            let facts = Facts::new(entry.version, entry.expires_at_ms, entry.meta, wall_ms);
+            self.add_value(&operation.key, value, &facts);
+        }
+        fits
+    }
+
+    fn add_value(&mut self, key: &[u8], value: &[u8], facts: &Facts<'_>) {
+        self.text.extend_from_slice(br#"{"status":200,"#);
+        envelope::append_fields(key, value, facts, &mut self.text);
+        self.text.push(b'}');
+    }
+
     fn make_room(&mut self, key: &[u8], entry: &Entry, value: &[u8]) -> Result<(), Problem> {
         let bytes = self.text.len() + envelope::bytes_max(key, value, &entry.meta);
         if bytes > DOCUMENT_BYTES_MAX {

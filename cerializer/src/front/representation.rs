@@ -25,9 +25,7 @@ const HEADERS: usize = 8;
 
 /// What JSON tells of `entry` at this moment.
 pub(super) fn facts(entry: &Entry) -> Facts<'_> {
-    let expires_at_ms = (entry.expires_at_ms != 0).then_some(entry.expires_at_ms);
-    let ttl_ms = expires_at_ms.map(|at| at.saturating_sub(wall_ms()));
-    Facts { version: entry.version, ttl_ms, expires_at_ms, meta: &entry.meta }
+    Facts::new(entry.version, entry.expires_at_ms, &entry.meta, wall_ms)
 }
 
 /// One way of giving out one version of a value, at one moment.

@@ -15,6 +15,8 @@ use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
+use crate::upstream::answers::Answers;
+use crate::upstream::many::Call;
 
 /// Bytes that weigh as much as one request: a connection holds 4096 requests, or 16 MiB.
 const WEIGHT_BYTES: usize = piccolo_client::UNANSWERED_BYTES_MAX / piccolo_client::UNANSWERED_MAX;
@@ -22,31 +24,67 @@ const WEIGHT_BYTES: usize = piccolo_client::UNANSWERED_BYTES_MAX / piccolo_clien
 /// How often `getdel` reads again while the key changes under it.
 const TAKES_MAX: usize = 16;
 
-impl Service {
-    /// Sends the first wave of `operations`: the answers to one of them at least. Long values come
-    /// without their bytes, and `getdel` has only read.
-    pub(super) async fn wave(&self, operations: &[Operation<'_>]) -> Vec<Result<Answer, Problem>> {
-        if let Some(long) = operations.first().filter(|first| self.goes_alone(first)) {
-            return vec![Box::pin(self.alone(long)).await];
-        }
-        let together = operations.iter().take(self.wave_weight_max);
-        let together = together.take_while(|next| !self.goes_alone(next)).count();
-        let wave = first_wave(&operations[..together], self.wave_weight_max);
-        let _room = match self.room_for(wave).await {
-            Ok(room) => room,
-            Err(busy) => return vec![Err(busy); wave.len()],
+/// Operations that were sent together, and what became of them.
+pub(super) struct Wave<'a> {
+    pub(super) operations: &'a [Operation<'a>],
+    outcome: Outcome,
+}
+
+enum Outcome {
+    OfEach(Answers),
+    OfAll(Result<Answer, Problem>),
+}
+
+impl<'a> Wave<'a> {
+    /// Operations of which the same has become.
+    pub(super) fn alike(operations: &'a [Operation<'a>], answer: Result<Answer, Problem>) -> Self {
+        Self { operations, outcome: Outcome::OfAll(answer) }
+    }
+
+    /// For who can use short entries where they lie.
+    pub(super) fn answers(&self) -> Option<&Answers> {
+        if let Outcome::OfEach(answers) = &self.outcome { Some(answers) } else { None }
+    }
+
+    /// Takes out what became of the operation at this index.
+    pub(super) fn take(&mut self, at: usize) -> Result<Answer, Problem> {
+        let answer = match &mut self.outcome {
+            Outcome::OfEach(answers) => answers.take(at),
+            Outcome::OfAll(answer) => return answer.clone(),
         };
-        let calls: Vec<_> = wave.iter().map(|one| (one.target(), op(&one.action))).collect();
-        let answers = self.cluster.call_all(&calls).await.into_iter().zip(&calls);
-        let judged = answers.map(|(answer, (_, op))| match (answer, op) {
+        match (answer, op(&self.operations[at].action)) {
             // It is the sum that is too large, not the request.
             (Ok(Answer::Refused { reason: Reason::TooLarge, detail }), Op::Increment(_)) => {
                 Err(Problem::new(Kind::WrongType, detail))
             }
             (Ok(answer), _) => Ok(answer),
             (Err(failure), op) => Err(no_answer(&failure, !matches!(op, Op::Get(_)))),
-        });
-        judged.collect()
+        }
+    }
+}
+
+impl Service {
+    /// The answers of [`Self::send_wave`], each with memory of its own.
+    pub(super) async fn wave(&self, operations: &[Operation<'_>]) -> Vec<Result<Answer, Problem>> {
+        let mut wave = self.send_wave(operations).await;
+        (0..wave.operations.len()).map(|at| wave.take(at)).collect()
+    }
+
+    /// Sends the first wave of `operations`: one of them at least. Long values come without their
+    /// bytes, and `getdel` has only read.
+    pub(super) async fn send_wave<'a>(&self, operations: &'a [Operation<'a>]) -> Wave<'a> {
+        if let Some(long) = operations.first().filter(|first| self.goes_alone(first)) {
+            return Wave::alike(&operations[..1], Box::pin(self.alone(long)).await);
+        }
+        let together = operations.iter().take(self.wave_weight_max);
+        let together = together.take_while(|next| !self.goes_alone(next)).count();
+        let wave = first_wave(&operations[..together], self.wave_weight_max);
+        let _room = match self.room_for(wave).await {
+            Ok(room) => room,
+            Err(busy) => return Wave::alike(wave, Err(busy)),
+        };
+        let answers = self.cluster.call_all(wave).await;
+        Wave { operations: wave, outcome: Outcome::OfEach(answers) }
     }
 
     /// A single operation waits no more than a GET does, whatever holds up the batches.
@@ -126,6 +164,16 @@ impl Service {
     }
 }
 
+impl Call for Operation<'_> {
+    fn key(&self) -> Key<'_> {
+        self.target()
+    }
+
+    fn op(&self) -> Op<'_> {
+        op(&self.action)
+    }
+}
+
 fn first_wave<'a, 'b>(operations: &'a [Operation<'b>], weight_max: usize) -> &'a [Operation<'b>] {
     let only_reads = operations.iter().all(|one| matches!(one.action, Action::Get));
     let (mut keys, mut sum) = (BTreeSet::new(), 0);
@@ -141,6 +189,7 @@ fn weight(operation: &Operation<'_>) -> usize {
     1 + (operation.key.len() + operation.value_bytes()) / WEIGHT_BYTES
 }
 
+#[inline]
 fn op<'a>(action: &'a Action<'_>) -> Op<'a> {
     match action {
         Action::Get | Action::GetDelete(_) => Op::Get(GetKind::UpTo(SMALL_BYTES_MAX as u32)),

@@ -17,6 +17,15 @@ pub struct Facts<'a> {
     pub meta: &'a [u8],
 }
 
+impl<'a> Facts<'a> {
+    /// Of an entry as a node tells it, with 0 for no end. `now_ms` is asked only if it has one.
+    pub fn new(version: u64, expires_at_ms: u64, meta: &'a [u8], now_ms: impl Fn() -> u64) -> Self {
+        let expires_at_ms = (expires_at_ms != 0).then_some(expires_at_ms);
+        let ttl_ms = expires_at_ms.map(|at| at.saturating_sub(now_ms()));
+        Self { version, ttl_ms, expires_at_ms, meta }
+    }
+}
+
 /// Bytes as JSON has them: a string if they are UTF-8, else `{"base64": "..."}`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(untagged)]
@@ -52,35 +61,41 @@ pub fn write(key: &[u8], value: &[u8], facts: &Facts<'_>) -> Vec<u8> {
 pub fn append_fields(key: &[u8], value: &[u8], facts: &Facts<'_>, to: &mut Vec<u8>) {
     text_field(r#""key":"#, key, to);
     if is_verbatim(value) {
-        verbatim_field(r#","value":"#, value, to);
-        return append_facts("utf-8", facts, to);
+        to.extend_from_slice(br#","value":""#);
+        to.extend_from_slice(value);
+        to.extend_from_slice(br#"","encoding":"utf-8""#);
+    } else {
+        let value = Text::of(value);
+        let (value, encoding) = match &value {
+            Text::Plain(text) => (*text, "utf-8"),
+            Text::Bytes { base64 } => (base64.as_str(), "base64"),
+        };
+        field(r#","value":"#, &value, to);
+        verbatim_field(r#","encoding":"#, encoding.as_bytes(), to);
     }
-    let value = Text::of(value);
-    let (value, encoding) = match &value {
-        Text::Plain(text) => (*text, "utf-8"),
-        Text::Bytes { base64 } => (base64.as_str(), "base64"),
-    };
-    field(r#","value":"#, &value, to);
-    append_facts(encoding, facts, to);
+    append_facts(facts, to);
 }
 
 /// What stands before and behind the base64 of a value, in the line of its envelope.
 pub fn around_base64(key: &[u8], facts: &Facts<'_>) -> (Vec<u8>, Vec<u8>) {
-    let (mut before, mut behind) = (Vec::new(), vec![b'"']);
+    let (mut before, mut behind) = (Vec::new(), br#"","encoding":"base64""#.to_vec());
     text_field(r#"{"key":"#, key, &mut before);
     before.extend_from_slice(br#","value":""#);
-    append_facts("base64", facts, &mut behind);
+    append_facts(facts, &mut behind);
     behind.extend_from_slice(b"}\n");
     (before, behind)
 }
 
-fn append_facts(encoding: &str, facts: &Facts<'_>, to: &mut Vec<u8>) {
-    verbatim_field(r#","encoding":"#, encoding.as_bytes(), to);
+fn append_facts(facts: &Facts<'_>, to: &mut Vec<u8>) {
     to.extend_from_slice(br#","version":"#);
     to.extend_from_slice(&tag::quoted(facts.version));
     field(r#","ttl_ms":"#, &facts.ttl_ms, to);
     if let Some(at) = facts.expires_at_ms {
         field(r#","expires_at_ms":"#, &at, to);
+    }
+    // A type alone, since the line feed before an encoding would need an escape.
+    if !facts.meta.is_empty() && is_verbatim(facts.meta) {
+        return verbatim_field(r#","content_type":"#, facts.meta, to);
     }
     let (kind, encoding) = meta::split(facts.meta);
     if !kind.is_empty() {
@@ -91,6 +106,7 @@ fn append_facts(encoding: &str, facts: &Facts<'_>, to: &mut Vec<u8>) {
     }
 }
 
+#[inline]
 fn field(lead: &str, value: &impl Serialize, to: &mut Vec<u8>) {
     to.extend_from_slice(lead.as_bytes());
     append(value, to);
@@ -113,18 +129,38 @@ fn verbatim_field(lead: &str, bytes: &[u8], to: &mut Vec<u8>) {
     to.push(b'"');
 }
 
-/// Whether it is ASCII that needs no escape. It never stops early, so that the compiler looks at
-/// many bytes at once.
-#[expect(clippy::needless_bitwise_bool, reason = "a branch would take one byte at a time")]
+/// Whether it is ASCII that needs no escape. It looks at words, of which the last may overlap the
+/// one before, and never stops early, so that the compiler takes several at once.
+#[inline]
 fn is_verbatim(bytes: &[u8]) -> bool {
-    let is_plain = |byte: u8| (0x20..0x80).contains(&byte) & (byte != b'"') & (byte != b'\\');
-    bytes.iter().fold(true, |all, byte| all & is_plain(*byte))
+    let marks = match bytes.last_chunk() {
+        Some(last) => bytes.as_chunks().0.iter().fold(mark(*last), |all, word| all | mark(*word)),
+        None => bytes.iter().fold(0, |all, byte| all | mark([*byte; 8])),
+    };
+    marks & each(0x80) == 0
+}
+
+/// Has the highest bit of a byte set if any byte is beyond ASCII, below a space, a quote or a
+/// backslash: only these have that bit, or make a subtraction borrow.
+fn mark(bytes: [u8; 8]) -> u64 {
+    let word = u64::from_ne_bytes(bytes);
+    let equal = |byte| (word ^ each(byte)).wrapping_sub(each(1));
+    word | word.wrapping_sub(each(b' ')) | equal(b'"') | equal(b'\\')
+}
+
+const fn each(byte: u8) -> u64 {
+    u64::from_ne_bytes([byte; 8])
 }
 
 /// Bytes that [`write()`] makes of a key, a value and its metadata at most.
 pub fn bytes_max(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
     let meta_bytes = if meta.is_empty() { 0 } else { 6 * meta.len() + AROUND_BYTES };
     text_bytes(key) + text_bytes(value) + meta_bytes + AROUND_BYTES
+}
+
+/// What [`bytes_max`] is at most for texts of these lengths, whatever is in them.
+pub fn bytes_worst(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
+    6 * (key.len() + value.len() + meta.len()) + 2 * AROUND_BYTES
 }
 
 /// Bytes of a string of JSON, or of base64 if it is no text.
@@ -144,7 +180,7 @@ fn text_bytes(bytes: &[u8]) -> usize {
 }
 
 /// Bytes of names, numbers and marks around a key and a value, at most.
-const AROUND_BYTES: usize = 160;
+pub const AROUND_BYTES: usize = 160;
 
 /// `body` in JSON, with the line feed that people at a terminal like.
 pub fn json(body: &impl Serialize) -> Vec<u8> {
@@ -196,6 +232,18 @@ mod tests {
     }
 
     #[test]
+    fn each_byte_is_judged_at_any_place_of_any_length() {
+        for (length, at) in (1..42).flat_map(|length| (0..length).map(move |at| (length, at))) {
+            let mut bytes = vec![b'a'; length];
+            for byte in 0..=u8::MAX {
+                bytes[at] = byte;
+                let is_plain = (0x20..0x80).contains(&byte) && !br#""\"#.contains(&byte);
+                assert_eq!(is_verbatim(&bytes), is_plain, "{bytes:?}");
+            }
+        }
+    }
+
+    #[test]
     fn the_bound_on_bytes_knows_of_escapes() {
         let (key, value) = (&[b'"'; 100], [1; 1000]);
         let longest = Facts { expires_at_ms: Some(u64::MAX), ..facts(u64::MAX, Some(u64::MAX)) };
@@ -204,17 +252,18 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn any_value_gives_json_that_tells_it(key: Vec<u8>, value: Vec<u8>, version: u64) {
-            let text = write(&key, &value, &facts(version, None));
-            prop_assert!(text.len() <= bytes_max(&key, &value, b""));
-            let read: serde_json::Value = serde_json::from_slice(&text).unwrap();
-            let shown = read["value"].as_str().unwrap();
-            if read["encoding"] == "utf-8" {
-                prop_assert_eq!(shown.as_bytes(), &value);
-            } else {
-                prop_assert_eq!(shown, base64::encode(&value));
+            #[test]
+            fn any_value_gives_json_that_tells_it(key: Vec<u8>, value: Vec<u8>, version: u64) {
+                let text = write(&key, &value, &facts(version, None));
+                prop_assert!(text.len() <= bytes_max(&key, &value, b""));
+    prop_assert!(bytes_max(&key, &value, b"a") <= bytes_worst(&key, &value, b"a"));
+                let read: serde_json::Value = serde_json::from_slice(&text).unwrap();
+                let shown = read["value"].as_str().unwrap();
+                if read["encoding"] == "utf-8" {
+                    prop_assert_eq!(shown.as_bytes(), &value);
+                } else {
+                    prop_assert_eq!(shown, base64::encode(&value));
+                }
             }
         }
-    }
 }

@@ -30,13 +30,25 @@ pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Prob
     if json::is_array(text) {
         return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
     }
-    let batch: Batch<'_> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
+    if let Some(reads) = only_reads(database, text) {
+        return Ok(reads);
+    }
+    let batch: Batch<Item<'_>> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
     let mut operations = Vec::with_capacity(batch.ops.0.len());
     for (at, item) in batch.ops.0.into_iter().enumerate() {
         let bad = |why| Problem::bad_request(format!("ops[{at}]: {why}"));
         operations.push(item.operation(database).map_err(bad)?);
     }
     Ok(operations)
+}
+
+/// The operations of a sound batch of nothing but `get`. It gives up at the first other item, and
+/// leaves it to [`Item`] to say what is wrong.
+fn only_reads(database: Database, text: &[u8]) -> Option<Vec<Operation<'_>>> {
+    let batch: Batch<Read<'_>> = serde_json::from_str(str::from_utf8(text).ok()?).ok()?;
+    let fit = batch.ops.0.iter().all(|read| read.key.0.len() <= KEY_BYTES_MAX);
+    let keys = batch.ops.0.into_iter().map(|Read { op: Get::Get, key }| key.into_bytes());
+    fit.then(|| keys.map(|key| Operation { database, key, action: Action::Get }).collect())
 }
 
 /// The write that a line of an import stands for.
@@ -87,9 +99,23 @@ pub(super) fn expiry(at_ms: Option<i64>, ttl_ms: Option<u64>) -> Result<Option<E
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct Batch<'a> {
+struct Batch<T> {
+    ops: AtMost<T, BATCH_ITEMS_MAX>,
+}
+
+/// The most common [`Item`], in a tenth of the memory: moving an item costs as much as parsing it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Read<'a> {
+    op: Get,
     #[serde(borrow)]
-    ops: AtMost<Item<'a>, BATCH_ITEMS_MAX>,
+    key: Str<'a>,
+}
+
+#[derive(Deserialize)]
+#[serde(variant_identifier, rename_all = "lowercase")]
+enum Get {
+    Get,
 }
 
 /// An operation takes the fields that it understands out of this; one that is left is an error.

@@ -14,6 +14,16 @@ pub const TAGS_MAX: usize = 64;
 /// In the tag of JSON, behind the version.
 const JSON: &str = "-json";
 
+/// The two digits of each byte.
+static HEX: [[u8; 2]; 256] = {
+    let (digits, mut all, mut byte) = (b"0123456789abcdef", [[0; 2]; 256], 0);
+    while byte < all.len() {
+        all[byte] = [digits[byte / 16], digits[byte % 16]];
+        byte += 1;
+    }
+    all
+};
+
 /// One representation of one version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tag {
@@ -92,10 +102,8 @@ pub fn value(version: u64) -> HeaderValue {
 /// The digits of `version` in quotes: a tag, and a string of JSON.
 pub fn quoted(version: u64) -> [u8; TAG_BYTES] {
     let mut text = [b'"'; TAG_BYTES];
-    let digits = text.iter_mut().skip(1).take(16).enumerate();
-    for (at, byte) in digits {
-        let nibble = (version >> (60 - 4 * at)) & 0xf;
-        *byte = b"0123456789abcdef"[nibble as usize];
+    for (digits, byte) in text[1..].as_chunks_mut().0.iter_mut().zip(version.to_be_bytes()) {
+        *digits = HEX[usize::from(byte)];
     }
     text
 }

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use piccolo_client::{Conversation, Event, Unasked};
 use piccolo_schema::ids::Slot;
-use piccolo_schema::kv::Op;
+use piccolo_schema::kv::{self, Op};
 use tokio::io::AsyncWrite as _;
 use tokio::sync::oneshot;
 
 use super::answer::{Answer, Failure};
+use super::answers::Place;
 use super::socket::Socket;
 use crate::clock::Clock;
 use crate::key::Key;
@@ -65,7 +66,23 @@ struct Waiting {
     since: u64,
     /// Not there if it has no key.
     slot: Option<Slot>,
-    tell: oneshot::Sender<Result<Answer, Failure>>,
+    asker: Asker,
+}
+
+#[derive(Debug)]
+enum Asker {
+    OfOne(oneshot::Sender<Result<Answer, Failure>>),
+    OfMany(Place),
+}
+
+impl Asker {
+    fn tell(self, told: Result<&kv::Answer<'_>, Failure>) {
+        match self {
+            // Who asked may have gone.
+            Self::OfOne(sender) => drop(sender.send(told.map(Answer::of))),
+            Self::OfMany(place) => place.fill(told),
+        }
+    }
 }
 
 impl Channel {
@@ -90,38 +107,27 @@ impl Channel {
         Ok(channel)
     }
 
-    /// Asks for something, in the frame of this turn.
+    /// Asks for something whose key lies in `slot`, in the frame of this turn.
     ///
     /// # Errors
     ///
     /// Too much waits already, or the connection has failed. Nothing was sent.
-    pub fn ask(&self, key: Key<'_>, op: Op<'_>) -> Result<Pending, Failure> {
+    pub fn ask(&self, key: Key<'_>, slot: Slot, op: Op<'_>) -> Result<Pending, Failure> {
         let mut state = self.0.borrow_mut();
-        let state = &mut *state;
-        let (Some(conversation), None) = (&mut state.conversation, &state.failed) else {
-            return Err(state.unsent());
-        };
-        let waiting = state.waiting.len();
-        if waiting >= state.endpoint.requests_max {
-            return Err(Failure::Full { waiting });
-        }
-        if !conversation.select(key.database) {
-            return Err(Failure::no_databases());
-        }
-        match conversation.ask(key.name, op) {
-            Ok(_) => {}
-            Err(Unasked::Full { requests, .. }) => return Err(Failure::Full { waiting: requests }),
-            Err(Unasked::TooLong { what, bytes, max }) => {
-                return Err(Failure::TooLong { what, bytes, max });
-            }
-            Err(owing @ Unasked::Owing { .. }) => unreachable!("no value goes behind: {owing}"),
-        }
-        let slot = (!key.name.is_empty()).then(|| key.slot());
-        let (tell, pending) = oneshot::channel();
-        let since = state.endpoint.clock.millis();
-        state.waiting.push_back(Waiting { since, slot, tell });
-        state.wake();
+        state.send(key, op)?;
+        let (sender, pending) = oneshot::channel();
+        state.expect(key, slot, Asker::OfOne(sender));
         Ok(pending)
+    }
+
+    /// The same for one of many things. Answer or failure go to `place`.
+    #[inline]
+    pub(super) fn ask_into(&self, key: Key<'_>, slot: Slot, op: Op<'_>, place: Place) {
+        let mut state = self.0.borrow_mut();
+        match state.send(key, op) {
+            Ok(()) => state.expect(key, slot, Asker::OfMany(place)),
+            Err(failure) => place.fill(Err(failure)),
+        }
     }
 
     /// Whether it can be asked.
@@ -172,6 +178,35 @@ impl Channel {
 }
 
 impl State {
+    #[inline]
+    fn send(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
+        let (Some(conversation), None) = (&mut self.conversation, &self.failed) else {
+            return Err(self.unsent());
+        };
+        let waiting = self.waiting.len();
+        if waiting >= self.endpoint.requests_max {
+            return Err(Failure::Full { waiting });
+        }
+        if !conversation.select(key.database) {
+            return Err(Failure::no_databases());
+        }
+        match conversation.ask(key.name, op) {
+            Ok(_) => Ok(()),
+            Err(Unasked::Full { requests, .. }) => Err(Failure::Full { waiting: requests }),
+            Err(Unasked::TooLong { what, bytes, max }) => {
+                Err(Failure::TooLong { what, bytes, max })
+            }
+            Err(owing @ Unasked::Owing { .. }) => unreachable!("no value goes behind: {owing}"),
+        }
+    }
+
+    #[inline]
+    fn expect(&mut self, key: Key<'_>, slot: Slot, asker: Asker) {
+        let slot = (!key.name.is_empty()).then_some(slot);
+        self.waiting.push_back(Waiting { since: self.endpoint.clock.millis(), slot, asker });
+        self.wake();
+    }
+
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -196,8 +231,7 @@ impl State {
                 Failure::Timeout if sent => Failure::Timeout,
                 other => Failure::Lost { sent, why: other.why() },
             };
-            // Who asked may have gone.
-            drop(waiting.tell.send(Err(told)));
+            waiting.asker.tell(Err(told));
         }
         self.wake();
     }
@@ -205,12 +239,10 @@ impl State {
     fn receive(&mut self, bytes: &[u8]) -> Result<(), String> {
         let Self { conversation: Some(conversation), waiting, .. } = self else { return Ok(()) };
         let mut odd = None;
-        let taken = conversation.received(bytes, |event| match event {
+        let taken = conversation.received(bytes, |event| match &event {
             Event::Answer { answer, .. } => {
-                let answer = Answer::of(&answer);
                 if let Some(waiting) = waiting.pop_front() {
-                    // Who asked may have gone.
-                    drop(waiting.tell.send(Ok(answer)));
+                    waiting.asker.tell(Ok(answer));
                 } else {
                     odd = Some("an answer to something else");
                 }

@@ -91,12 +91,13 @@ impl Cluster {
     ///
     /// There is no answer, and why: of the last node tried.
     pub async fn call(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
-        let owner = self.owner(key);
+        let slot = key.slot();
+        let owner = self.owner(slot);
         let mut node = owner.clone().unwrap_or_else(|| self.any(&[]));
         let mut tried = Vec::new();
         loop {
             let led = owner.as_ref().is_some_and(|owner| Rc::ptr_eq(owner, &node));
-            let answer = node.call(self.lane(key, led), key, op).await;
+            let answer = node.call(self.lane(key, led), key, slot, op).await;
             self.doubt(key, &answer);
             if !self.is_elsewhere(&answer, is_read(&op)) {
                 return answer;
@@ -136,7 +137,7 @@ impl Cluster {
         key: Key<'_>,
         connect: impl AsyncFn(&Node) -> Result<T, Failure>,
     ) -> Result<(Rc<Node>, T), Failure> {
-        let mut node = self.owner(key).unwrap_or_else(|| self.any(&[]));
+        let mut node = self.owner(key.slot()).unwrap_or_else(|| self.any(&[]));
         let mut tried = Vec::new();
         loop {
             let failure = match connect(&node).await {
@@ -179,7 +180,7 @@ impl Cluster {
             if tried.iter().any(|one| Rc::ptr_eq(one, &node)) {
                 return Err(Failure::Connect("no node answers".to_owned()));
             }
-            let told = node.call(Lane::Led, Key::NONE, Op::Topology);
+            let told = node.call(Lane::Led, Key::NONE, Slot::default(), Op::Topology);
             let told = tokio::time::timeout(TOPOLOGY_LIMIT, told).await;
             if told.is_err() {
                 node.complain("no answer in time: is it the client port of a node (--client)?");
@@ -244,16 +245,18 @@ impl Cluster {
         self.stale.notify_one();
     }
 
-    /// The node that leads the slot of `key`, unless the others say that it is dead.
-    pub(super) fn owner(&self, key: Key<'_>) -> Option<Rc<Node>> {
+    /// The node that leads `slot`, unless the others say that it is dead.
+    #[inline]
+    pub(super) fn owner(&self, slot: Slot) -> Option<Rc<Node>> {
         let known = self.known.borrow();
-        let place = known.ring.owner_at(key.slot())?;
+        let place = known.ring.owner_at(slot)?;
         let dead = known.ring.nodes().get(place).is_none_or(|node| node.state == DEAD);
         known.owners.get(place).filter(|_| !dead).cloned()
     }
 
     /// The lane of a request for `key` to a node that leads it or not; what has no key is for all
     /// nodes together.
+    #[inline]
     pub(super) fn lane(&self, key: Key<'_>, led: bool) -> Lane {
         if key.name.is_empty() {
             return Lane::Forwarded;
@@ -263,7 +266,7 @@ impl Cluster {
             Lane::Doubted
         } else if led {
             Lane::Led
-        } else if !self.known.borrow().ring.nodes().is_empty() && self.owner(key).is_none() {
+        } else if !self.known.borrow().ring.nodes().is_empty() && self.owner(key.slot()).is_none() {
             Lane::Doubted
         } else {
             Lane::Forwarded
@@ -272,17 +275,21 @@ impl Cluster {
 
     /// Remembers whether the slot of `key` is served.
     pub(super) fn doubt(&self, key: Key<'_>, answer: &Result<Answer, Failure>) {
-        let mut doubted = self.doubted.borrow_mut();
         match answer {
             Ok(Answer::Refused { reason: Reason::NotServed, .. }) => {
-                doubted.insert(key.slot());
+                self.doubted.borrow_mut().insert(key.slot());
             }
             // Neither says that it is served.
             Ok(Answer::Unknown(_)) | Err(_) => {}
-            Ok(_) if doubted.is_empty() => {}
-            Ok(_) => {
-                doubted.remove(&key.slot());
-            }
+            Ok(_) => self.trust(key),
+        }
+    }
+
+    /// Remembers that the slot of `key` is served.
+    #[inline]
+    pub(super) fn trust(&self, key: Key<'_>) {
+        if !self.doubted.borrow().is_empty() {
+            self.doubted.borrow_mut().remove(&key.slot());
         }
     }
 

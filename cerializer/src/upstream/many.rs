@@ -4,46 +4,68 @@ use std::rc::Rc;
 
 use piccolo_schema::kv::Op;
 
-use super::answer::{Answer, Failure};
-use super::channel::Pending;
+use super::answers::{Answers, Gathering};
 use super::cluster::{Cluster, NODES_TRIED_MAX, is_read};
 use super::node::Node;
 use crate::key::Key;
 
+/// What a node can be asked for.
+pub trait Call {
+    /// What it is about.
+    fn key(&self) -> Key<'_>;
+    /// What is to be done.
+    fn op(&self) -> Op<'_>;
+}
+
 impl Cluster {
     /// As [`Cluster::call`] for each of `calls`. All are asked before any is waited for, so that
     /// those for one node share a frame; they are executed in any order.
-    pub async fn call_all(&self, calls: &[(Key<'_>, Op<'_>)]) -> Vec<Result<Answer, Failure>> {
-        let mut answers = vec![Err(Failure::Timeout); calls.len()];
+    pub async fn call_all(&self, calls: &[impl Call]) -> Answers {
+        let mut answers = Answers::missing(calls.len());
         let mut open: Vec<usize> = (0..calls.len()).collect();
         let mut failed = Vec::new();
         for _ in 0..NODES_TRIED_MAX {
+            let gathering = Gathering::new(answers);
             let mut asked = Vec::with_capacity(open.len());
-            for at in open.drain(..) {
-                let (key, op) = calls[at];
-                let owner = self.owner(key).filter(|owner| !is_among(owner, &failed));
-                let lane = self.lane(key, owner.is_some());
+            for &at in &open {
+                let call = &calls[at];
+                let slot = call.key().slot();
+                let owner = self.owner(slot).filter(|owner| !is_among(owner, &failed));
+                let lane = self.lane(call.key(), owner.is_some());
                 let node = owner.unwrap_or_else(|| self.any(&failed));
-                asked.push((at, node.ask(lane, key, op).await, node));
+                let channel = match node.channel(lane) {
+                    Some(channel) => Ok(channel),
+                    None => Box::pin(node.open(lane)).await,
+                };
+                match channel {
+                    Ok(channel) => {
+                        channel.ask_into(call.key(), slot, call.op(), gathering.place(at));
+                    }
+                    Err(failure) => gathering.place(at).fill(Err(failure)),
+                }
+                asked.push(node);
             }
-            for (at, pending, node) in asked {
-                let (key, op) = &calls[at];
-                answers[at] = answered(pending).await;
-                self.doubt(*key, &answers[at]);
-                if self.is_elsewhere(&answers[at], is_read(op)) {
+            answers = gathering.complete().await;
+            for (at, node) in std::mem::take(&mut open).into_iter().zip(asked) {
+                let call = &calls[at];
+                let Some(answer) = answers.other(at) else {
+                    self.trust(call.key());
+                    continue;
+                };
+                self.doubt(call.key(), answer);
+                if self.is_elsewhere(answer, is_read(&call.op())) {
                     open.push(at);
                     if !is_among(&node, &failed) {
                         failed.push(node);
                     }
                 }
             }
+            if open.is_empty() {
+                break;
+            }
         }
         answers
     }
-}
-
-async fn answered(pending: Result<Pending, Failure>) -> Result<Answer, Failure> {
-    pending?.await.unwrap_or(Err(Failure::Timeout))
 }
 
 fn is_among(node: &Rc<Node>, nodes: &[Rc<Node>]) -> bool {

@@ -9,7 +9,7 @@ use piccolo_schema::kv::Op;
 use tokio::sync::Mutex;
 
 use super::answer::{Answer, Failure};
-use super::channel::{Channel, Endpoint, Pending};
+use super::channel::{Channel, Endpoint};
 use super::lane::Lane;
 use super::redis;
 use super::stream::Stream;
@@ -86,32 +86,34 @@ impl Node {
         shared + self.aside.borrow().len() + self.idle.borrow().len()
     }
 
-    /// Asks for something that travels with other small requests. Waits only for the connection,
-    /// if there is none yet.
-    ///
-    /// # Errors
-    ///
-    /// Nothing was sent, and why.
-    pub async fn ask(&self, lane: Lane, key: Key<'_>, op: Op<'_>) -> Result<Pending, Failure> {
-        if let Some(channel) = self.lanes[lane as usize].open() {
-            return channel.ask(key, op);
-        }
-        // Boxed, or each request would carry the memory that connecting takes.
-        Box::pin(self.open(lane)).await?.ask(key, op)
+    /// The shared connection of a lane, if it can be asked at once.
+    pub(super) fn channel(&self, lane: Lane) -> Option<Channel> {
+        self.lanes[lane as usize].open()
     }
 
-    /// Asks and waits for the answer.
+    /// Asks for something that travels with other small requests, and waits for the answer.
     ///
     /// # Errors
     ///
     /// There is no answer, and why.
-    pub async fn call(&self, lane: Lane, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
-        let pending = self.ask(lane, key, op).await?;
+    pub async fn call(
+        &self,
+        lane: Lane,
+        key: Key<'_>,
+        slot: Slot,
+        op: Op<'_>,
+    ) -> Result<Answer, Failure> {
+        let pending = match self.channel(lane) {
+            Some(channel) => channel.ask(key, slot, op)?,
+            // Boxed, or each request would carry the memory that connecting takes.
+            None => Box::pin(self.open(lane)).await?.ask(key, slot, op)?,
+        };
         // Without a word only if the runtime ends.
         pending.await.unwrap_or(Err(Failure::Timeout))
     }
 
-    async fn open(&self, lane: Lane) -> Result<Channel, Failure> {
+    /// The shared connection of a lane, made if there is none.
+    pub(super) async fn open(&self, lane: Lane) -> Result<Channel, Failure> {
         let lane = &self.lanes[lane as usize];
         let _alone = lane.connecting.lock().await;
         if let Some(channel) = lane.open() {

@@ -1,0 +1,200 @@
+//! The answers to many requests, gathered in one place. Who asked is woken once, and short entries
+//! share their memory.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::rc::{Rc, Weak};
+use std::task::{Poll, Waker};
+
+use piccolo_schema::kv::{self, Value};
+
+use super::answer::{Answer, Failure};
+
+/// Bytes of a short value at most. Longer ones cost more to move, when the shared memory grows,
+/// than to allocate.
+const SHORT_BYTES_MAX: usize = 1 << 10;
+
+/// An answer for each request, in the order of the requests.
+#[derive(Debug, Default)]
+pub struct Answers {
+    all: Vec<Kept>,
+    texts: Vec<u8>,
+}
+
+#[derive(Debug)]
+enum Kept {
+    Missing,
+    /// Metadata and value lie between these three places of the texts.
+    Short {
+        version: u64,
+        expires_at_ms: u64,
+        bounds: [u32; 3],
+    },
+    Other(Box<Result<Answer, Failure>>),
+}
+
+impl Answers {
+    /// The answer at this index, if it is an entry with a short value.
+    #[inline]
+    pub fn short(&self, at: usize) -> Option<kv::Entry<'_>> {
+        let Kept::Short { version, expires_at_ms, bounds } = self.all[at] else { return None };
+        let [start, middle, end] = bounds.map(|bound| bound as usize);
+        let (meta, value) = (&self.texts[start..middle], &self.texts[middle..end]);
+        let (value_bytes, value) = (value.len() as u32, Some(Value::Here(value)));
+        Some(kv::Entry { version, expires_at_ms, meta, value_bytes, value })
+    }
+
+    /// Bytes of all short values, with their metadata.
+    pub fn short_bytes(&self) -> usize {
+        self.texts.len()
+    }
+
+    /// The answer at this index, unless it is [short](Self::short).
+    pub(super) fn other(&self, at: usize) -> Option<&Result<Answer, Failure>> {
+        if let Kept::Other(answer) = &self.all[at] { Some(answer) } else { None }
+    }
+
+    /// Takes out the answer at this index, whatever it is.
+    ///
+    /// # Errors
+    ///
+    /// There is none, and why.
+    pub fn take(&mut self, at: usize) -> Result<Answer, Failure> {
+        if let Some(entry) = self.short(at) {
+            return Ok(Answer::of(&kv::Answer::Entry(entry)));
+        }
+        match std::mem::replace(&mut self.all[at], Kept::Missing) {
+            Kept::Other(answer) => *answer,
+            _ => Err(Failure::Timeout),
+        }
+    }
+
+    fn keep(&mut self, at: usize, answer: &kv::Answer<'_>) {
+        self.all[at] = match answer {
+            kv::Answer::Entry(entry @ kv::Entry { value: Some(Value::Here(value)), .. })
+                if value.len() <= SHORT_BYTES_MAX =>
+            {
+                let start = self.texts.len();
+                if start == 0 {
+                    // Values that are read together are mostly alike.
+                    self.texts.reserve((entry.meta.len() + value.len()) * (self.all.len() - at));
+                }
+                self.texts.extend_from_slice(entry.meta);
+                self.texts.extend_from_slice(value);
+                let bounds = [start, start + entry.meta.len(), self.texts.len()];
+                let bounds = bounds.map(|bound| bound as u32);
+                Kept::Short { version: entry.version, expires_at_ms: entry.expires_at_ms, bounds }
+            }
+            other => Kept::Other(Box::new(Ok(Answer::of(other)))),
+        };
+    }
+
+    /// For so many requests, none of which is answered.
+    pub(super) fn missing(count: usize) -> Self {
+        Self { all: (0..count).map(|_| Kept::Missing).collect(), texts: Vec::new() }
+    }
+}
+
+/// Answers while they come. Dropping it forgets the answers, not the requests.
+#[derive(Debug)]
+pub(super) struct Gathering(Rc<RefCell<State>>);
+
+#[derive(Debug)]
+struct State {
+    answers: Answers,
+    open_places: usize,
+    waker: Option<Waker>,
+}
+
+impl Gathering {
+    /// What comes replaces what `answers` has at its place.
+    pub(super) fn new(answers: Answers) -> Self {
+        Self(Rc::new(RefCell::new(State { answers, open_places: 0, waker: None })))
+    }
+
+    pub(super) fn place(&self, at: usize) -> Place {
+        self.0.borrow_mut().open_places += 1;
+        Place { state: Rc::downgrade(&self.0), at }
+    }
+
+    /// Waits until every place that was given out is filled.
+    pub(super) async fn complete(self) -> Answers {
+        poll_fn(|cx| {
+            let mut state = self.0.borrow_mut();
+            if state.open_places == 0 {
+                return Poll::Ready(std::mem::take(&mut state.answers));
+            }
+            state.waker = Some(cx.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+/// Where one answer goes.
+#[derive(Debug)]
+#[must_use = "its gathering waits until it is filled"]
+pub(super) struct Place {
+    state: Weak<RefCell<State>>,
+    at: usize,
+}
+
+impl Place {
+    #[inline]
+    pub(super) fn fill(self, told: Result<&kv::Answer<'_>, Failure>) {
+        let Some(state) = self.state.upgrade() else { return };
+        let mut state = state.borrow_mut();
+        match told {
+            Ok(answer) => state.answers.keep(self.at, answer),
+            Err(failure) => state.answers.all[self.at] = Kept::Other(Box::new(Err(failure))),
+        }
+        state.open_places -= 1;
+        if state.open_places == 0
+            && let Some(waker) = state.waker.take()
+        {
+            waker.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::Context;
+
+    use super::*;
+
+    fn entry(value: &[u8]) -> kv::Answer<'_> {
+        let (value_bytes, value) = (value.len() as u32, Some(Value::Here(value)));
+        kv::Answer::Entry(kv::Entry {
+            version: 3,
+            expires_at_ms: 4,
+            meta: b"a/b",
+            value_bytes,
+            value,
+        })
+    }
+
+    #[test]
+    fn answers_stand_in_the_order_of_the_requests_once_the_last_has_come() {
+        let told = [
+            Ok(entry(b"short")),
+            Err(Failure::Full { waiting: 1 }),
+            Ok(entry(&[7; SHORT_BYTES_MAX + 1])),
+            Ok(kv::Answer::Absent),
+            Ok(entry(b"")),
+        ];
+        let gathering = Gathering::new(Answers::missing(told.len()));
+        let places: Vec<_> = (0..told.len()).map(|at| gathering.place(at)).collect();
+        let mut complete = pin!(gathering.complete());
+        let mut poll = || complete.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        for (place, told) in places.into_iter().zip(&told).rev() {
+            assert!(poll().is_pending());
+            place.fill(told.as_ref().map_err(Failure::clone));
+        }
+        let Poll::Ready(mut answers) = poll() else { panic!("all have come") };
+        for (at, told) in told.into_iter().enumerate() {
+            assert_eq!(answers.take(at), told.map(|answer| Answer::of(&answer)));
+        }
+    }
+}
