@@ -17,6 +17,7 @@ mod evict;
 mod first_hour;
 mod foreign;
 mod full;
+mod gathering;
 mod guide;
 mod guide_in_rust;
 mod harness;

@@ -1,4 +1,4 @@
-//! LMPOP and ZMPOP on keys of several slots: each key is asked by itself, until one gives something.
+//! LMPOP and ZMPOP on keys of several slots: key after key is asked, until one gives something.
 
 use std::ops::Range;
 
