@@ -236,9 +236,8 @@ impl<'a> Keyspace<'a> {
     /// Deletes the entry under `key` if it has ended, as a change.
     #[inline]
     pub fn expire(&mut self, key: Key<'_>) {
-        if self.ended(key) {
-            self.remove_stored(key);
-            self.expired += 1;
+        if self.tables.open.first_expiry().is_some_and(|at| at <= self.now) {
+            self.remove_if_ended(key);
         }
     }
 
@@ -348,14 +347,13 @@ impl<'a> Keyspace<'a> {
         self.remove_stored(key);
     }
 
-    #[inline]
-    fn ended(&self, key: Key<'_>) -> bool {
-        self.tables.open.first_expiry().is_some_and(|at| at <= self.now)
-            && self
-                .tables
-                .open
-                .get(key.hash, key.bytes)
-                .is_some_and(|entry| entry.expires.is_some_and(|at| at <= self.now))
+    #[inline(never)]
+    fn remove_if_ended(&mut self, key: Key<'_>) {
+        let entry = self.tables.open.get(key.hash, key.bytes);
+        if entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now) {
+            self.remove_stored(key);
+            self.expired += 1;
+        }
     }
 
     fn remove_stored(&mut self, key: Key<'_>) {

@@ -15,7 +15,7 @@ import sys
 import tempfile
 
 # (operation, pipeline): instructions per command, on x86_64.
-BARS = {("get", 1): 2500, ("get", 16): 1220, ("set", 1): 2670, ("set", 16): 1380}
+BARS = {("get", 1): 2500, ("get", 16): 1220, ("set", 1): 2640, ("set", 16): 1330}
 SLACK = 1.05
 TURNS = 4000
 # Instructions that a data directory adds at most: to a GET, and to a turn however many it has.

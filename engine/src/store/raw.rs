@@ -189,10 +189,13 @@ impl Handle {
     #[inline]
     pub(super) fn fits(&self, content: &Content<'_>) -> bool {
         let shape = self.shape();
-        shape.value_bytes == content.value.len()
+        let (bytes, is_collection) = match &content.value {
+            Value::Copy(bytes) => (bytes.len(), false),
             // Large collections are equal in shape, but not in size.
-            && shape.is_collection == matches!(content.value, Value::Small(_))
-            && !matches!(content.value, Value::Large(_))
+            Value::Large(_) => return false,
+            other => (other.len(), other.is_collection()),
+        };
+        (shape.value_bytes, shape.is_collection) == (bytes, is_collection)
             && shape.expires == content.expires.is_some()
             && match content.meta {
                 Meta::Keep => true,
@@ -220,15 +223,22 @@ impl Handle {
         }
     }
 
-    /// Writes value and metadata of the same lengths in place.
+    /// Writes in place what [fits](Self::fits).
     #[inline]
-    pub(super) fn rewrite(&mut self, meta: Meta<'_>, value: Value<'_>) {
+    pub(super) fn rewrite(&mut self, content: Content<'_>) {
+        let (shape, Content { expires, version, meta, value }) = (self.shape(), content);
+        self.restamp(expires, version);
         if let Meta::Set(meta @ [_, ..]) = meta {
             self.meta_mut().copy_from_slice(meta);
         }
-        match self.held_mut() {
-            Some(held) => *held = value.hold(),
-            None => self.value_mut().copy_from_slice(value.bytes()),
+        if !shape.is_held() {
+            // SAFETY: the value lies within the allocation, which is initialized, and `self` owns.
+            unsafe {
+                slice::from_raw_parts_mut(self.start().add(shape.value_at()), shape.value_bytes)
+            }
+            .copy_from_slice(value.bytes());
+        } else if let Some(held) = self.held_mut() {
+            *held = value.hold();
         }
     }
 
@@ -276,16 +286,6 @@ impl Handle {
         shape
             .is_held()
             .then(|| unsafe { &mut *at.add(shape.value_at()).cast::<*mut Held>().read_unaligned() })
-    }
-
-    /// Only for a value that is not held.
-    #[inline]
-    fn value_mut(&mut self) -> &mut [u8] {
-        let shape = self.shape();
-        debug_assert!(!shape.is_held());
-        // SAFETY: the value lies within the allocation, is initialized, and is borrowed as long
-        // as `self`, which owns it.
-        unsafe { slice::from_raw_parts_mut(self.start().add(shape.value_at()), shape.value_bytes) }
     }
 
     #[inline]
@@ -438,8 +438,8 @@ mod tests {
         assert!(fits(b"new", b"html", None) && !fits(b"four", b"html", None));
         assert!(!fits(b"new", b"html", Some(UnixMillis(3))));
         assert!(!fits(b"new", b"", None) && !fits(b"new", b"plain", None));
+        handle.rewrite(content(b"new", b"html", None));
         handle.restamp(None, Version::ZERO.next());
-        handle.rewrite(Meta::Set(b"html"), Value::Copy(b"new"));
         handle.set_tag(0xffff);
         assert_eq!((handle.start(), handle.tag(), handle.rest()), (place, 0xffff, 2));
         let version = Version::ZERO.next();
@@ -452,7 +452,7 @@ mod tests {
             version,
         };
         assert_eq!(handle.entry(), entry);
-        handle.rewrite(Meta::Keep, Value::Copy(b"one"));
+        handle.rewrite(Content { meta: Meta::Keep, version, ..content(b"one", b"", None) });
         assert_eq!(handle.entry(), Entry { value: b"one", ..entry });
     }
 

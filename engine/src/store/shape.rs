@@ -91,11 +91,15 @@ impl Shape {
 
     #[inline]
     pub(super) fn unpack(word: u64) -> Self {
-        let (width, key_bits, value_bits) = match word & 3 {
-            0 => (2, 6, 7),
-            1 => (4, 11, 18),
-            _ => (6, 17, 27),
-        };
+        // Most entries are short, and for them each shift and mask is a constant.
+        if word.trailing_zeros() >= 2 {
+            return Self { meta: false, is_collection: false, ..Self::unpack_as(word, (2, 6, 7)) };
+        }
+        Self::unpack_as(word, if word & 3 == 1 { (4, 11, 18) } else { (6, 17, 27) })
+    }
+
+    #[inline]
+    fn unpack_as(word: u64, (width, key_bits, value_bits): (usize, u32, u32)) -> Self {
         let field = |at: u32, bits: u32| ((word >> at) & ((1 << bits) - 1)) as usize;
         Self {
             key_bytes: field(3, key_bits),

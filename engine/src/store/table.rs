@@ -15,7 +15,7 @@ use super::Entry;
 use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::held::Held;
-use super::part::{ENTRIES_MAX, Part};
+use super::part::{ENTRIES_MAX, Part, Vacant};
 use crate::long::Long;
 use expiry::Round;
 
@@ -203,33 +203,27 @@ impl SlotTable {
     #[inline]
     fn write(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
         self.lower_first_expiry(hash, content.expires);
-        let entry_bytes = &mut self.entry_bytes;
-        let done = self.parts.change(hash, |part| match part.find(hash, key) {
-            Ok(handle) if handle.fits(&content) => {
-                handle.restamp(content.expires, content.version);
-                handle.rewrite(content.meta, content.value);
-                Ok(true)
-            }
+        match self.parts.part_mut(hash).find(hash, key) {
+            Ok(handle) if handle.fits(&content) => handle.rewrite(content),
             Ok(handle) => {
                 let new = handle.replacement(content);
-                *entry_bytes = *entry_bytes - handle.bytes() + new.bytes();
+                self.entry_bytes = self.entry_bytes - handle.bytes() + new.bytes();
                 *handle = new;
-                Ok(true)
             }
-            Err(None) => Err(content),
-            Err(Some(vacant)) => {
-                *entry_bytes += part.put(vacant, hash, key, content);
-                Ok(false)
+            Err(vacant) => {
+                self.add(vacant, hash, key, content);
+                return false;
             }
-        });
-        done.unwrap_or_else(|content| {
+        }
+        true
+    }
+
+    fn add(&mut self, vacant: Option<Vacant>, hash: u64, key: &[u8], content: Content<'_>) {
+        let vacant = vacant.unwrap_or_else(|| {
             self.parts.make_room(hash);
-            self.entry_bytes += self.parts.change(hash, |part| {
-                let vacant = part.vacant(hash);
-                part.put(vacant, hash, key, content)
-            });
-            false
-        })
+            self.parts.part(hash).vacant(hash)
+        });
+        self.entry_bytes += self.parts.change(hash, |part| part.put(vacant, hash, key, content));
     }
 }
 
