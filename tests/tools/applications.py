@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Unmodified applications that need scripts or databases, at three nodes.
+"""Unmodified applications that need scripts, databases or collections, at three nodes.
 
-  suites    their own test suites, on redis-server and here: what passes there must pass here,
-            unless it calls a command of a type that there is not
+  suites    their own test suites, on redis-server and here: what passes there must pass here.
+            limits, and the test of smove() of django-redis, run in database 16 (elsewhere.py)
   examples  the programs of tests/clients/applications, which check their results
   changes   those again and again, and 50 threads that count under a lock, while a node joins,
             one leaves and one is killed; then each suite again and again through the same. A test
@@ -16,7 +16,6 @@ Installs from PyPI and npm into --folder. PHP is Debian's: see `tools` in tests/
 import argparse
 import functools
 import os
-import re
 import subprocess
 import sys
 import threading
@@ -49,7 +48,6 @@ NODE_PACKAGES = (
 )
 # Tests of one suite that a failover may disturb.
 DISTURBED_MAX = 2
-OTHER_TYPE = re.compile(r"(?:unknown command|from script:) '(\w+)'.*Values are strings here")
 
 
 def source(python, package, folder):
@@ -94,8 +92,11 @@ def passing_on_redis(python, tree, package):
 
 
 def wrong_of(tests, ours):
-    """Those that have failed, but not for want of a type."""
-    return [test for test in tests if ours[test] is not None and not OTHER_TYPE.search(ours[test])]
+    """Those that have failed, each shown with its last words."""
+    wrong = [test for test in tests if ours[test] is not None]
+    for test in wrong:
+        print(f"{test}: {ours[test][-600:]}", file=sys.stderr)
+    return wrong
 
 
 def suites(args, python, nodes, goals):
@@ -106,19 +107,15 @@ def suites(args, python, nodes, goals):
             theirs = pool.submit(passing_on_redis, python, tree, package)
             ours = outcomes(python, tree, arguments, nodes[0].ports["client"])
         due = theirs.result()
-        failed = {test: ours[test] for test in due if ours[test] is not None}
         wrong = wrong_of(due, ours)
-        lacking = {name.upper() for said in failed.values() for name in OTHER_TYPE.findall(said)}
-        told = f"{len(due)} of {len(ours)} pass on redis-server, {len(due) - len(failed)} here"
-        told += f"; {len(failed) - len(wrong)} need {' '.join(sorted(lacking))}" if lacking else ""
+        told = f"{len(due)} of {len(ours)} pass on redis-server, {len(due) - len(wrong)} here"
         goals.holds(f"{package}: {told}", due and not wrong)
-        for test in wrong:
-            print(f"{test}: {failed[test][-600:]}", file=sys.stderr)
 
 
 def run_examples(python, port):
     """Whether each has found its results right."""
-    programs = {"with_fastapi.py": python, "with_node.js": "node", "with_laravel.php": "php"}
+    programs = {"with_fastapi.py": python, "with_node.js": "node"}
+    programs |= {"with_laravel.php": "php", "with_symfony.php": "php"}
     return {
         name: subprocess.run([runs, PROGRAMS / name, str(port)], timeout=120).returncode == 0
         for name, runs in programs.items()
@@ -130,12 +127,6 @@ def examples(_, python, nodes, goals):
         for server, at in (("redis-server", port), ("piccolo", nodes[0].ports["client"])):
             for name, is_right in run_examples(python, at).items():
                 goals.holds(f"{name} on {server}", is_right)
-            symfony = ["php", PROGRAMS / "with_symfony.php", str(at)]
-            ended = subprocess.run(symfony, capture_output=True, text=True, timeout=120)
-            if lacking := OTHER_TYPE.search(ended.stdout + ended.stderr):
-                print(f"with_symfony.php does NOT work on {server}: it needs {lacking[1]}")
-            else:
-                goals.holds(f"with_symfony.php on {server}", ended.returncode == 0)
 
 
 def leave(args, node):
@@ -151,10 +142,7 @@ def suite_through_changes(args, python, package, nodes, goals):
     def run(tests, *more):
         first.connect().call("FLUSHALL")
         ours = outcomes(python, tree, [*SUITES[package], *more], first.ports["client"])
-        wrong = wrong_of(tests, ours)
-        for test in wrong:
-            print(f"{test}: {ours[test][-600:]}", file=sys.stderr)
-        return wrong
+        return wrong_of(tests, ours)
 
     def change(newcomer):
         settle([*nodes, newcomer])

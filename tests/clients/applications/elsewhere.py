@@ -30,3 +30,13 @@ def redis_basic(monkeypatch):
     with redis.Redis() as client:
         client.flushall()
         yield client
+
+
+@pytest.fixture(autouse=True)
+def whole_database_for_smove(request):
+    """django-redis runs in database 1, but `smove()` takes the URL that the guide gives for it."""
+    if request.node.originalname == "test_smove":
+        pool = request.getfixturevalue("cache").client.get_client().connection_pool
+        request.addfinalizer(pool.reset)
+        request.getfixturevalue("monkeypatch").setitem(pool.connection_kwargs, "db", 16)
+        pool.reset()

@@ -1,18 +1,11 @@
 <?php
-// The cache, locks and limiter of Laravel, with phpredis. Takes a port.
-// phpredis answers an error with false, so every result is looked at.
+// The cache, tags, locks and limiter of Laravel, with phpredis. Takes a port.
 
+require __DIR__ . '/expect.php';
 require 'Illuminate/Cache/autoload.php';
 require 'Illuminate/Redis/autoload.php';
 
 use Illuminate\Cache;
-
-function expect(string $what, array $wanted, array $got): void
-{
-    if ($wanted !== $got) {
-        throw new Exception("$what: " . json_encode($got));
-    }
-}
 
 [$port, $name] = [(int) $argv[1], uniqid()];
 
@@ -23,6 +16,12 @@ $manager = new Illuminate\Redis\RedisManager(null, 'phpredis', ['default' => $se
 $cache = new Cache\Repository(new Cache\RedisStore($manager, $name));
 expect('add', [true, false, 'a'], [$cache->add('k', 'a', 600), $cache->add('k', 'b', 600), $cache->get('k')]);
 expect('database 0', [0], [$redis->exists("$name:k")]);
+
+$tagged = fn (string $tag) => $cache->tags([$tag]);
+expect('tags', [true, true], [$tagged('a')->put('t', 'a', 600), $tagged('b')->forever('t', 'b')]);
+$stored = "$name:" . $tagged('a')->taggedItemKey('t');
+expect('flush', [1, true, 0], [$manager->exists($stored), $tagged('a')->flush(), $manager->exists($stored)]);
+expect('other tag', [null, 'b'], [$tagged('a')->get('t'), $tagged('b')->get('t')]);
 
 [$one, $other] = [$cache->lock('lock', 600), $cache->lock('lock', 600)];
 expect('lock', [true, false, false], [$one->get(), $other->get(), $other->release()]);
