@@ -172,7 +172,8 @@ impl World {
         }
     }
 
-    fn check_contents(&self, slot: Slot) {
+    /// Panics if copies of a slot that stand at the same change hold different things.
+    pub fn check_contents(&self, slot: Slot) {
         let mut seen: Vec<(SlotProbe<'_>, u64)> = Vec::new();
         for life in self.hosts.iter().filter_map(|host| host.life.as_ref()) {
             let Some(probe) = life.probe(slot) else { continue };

@@ -12,6 +12,7 @@ pub mod faults;
 pub mod history;
 pub mod linearizable;
 pub mod membership;
+pub mod model;
 pub mod network;
 mod operator;
 pub mod reply;

@@ -16,6 +16,19 @@ pub enum Value {
     Array(Option<Vec<Value>>),
 }
 
+impl Value {
+    /// Its bytes, if it has any and they are text.
+    pub fn text(&self) -> Option<&str> {
+        let Self::Bulk(Some(bytes)) = self else { return None };
+        std::str::from_utf8(bytes).ok()
+    }
+
+    /// The number that it is, or spells.
+    pub fn number(&self) -> Option<i64> {
+        if let Self::Integer(number) = self { Some(*number) } else { self.text()?.parse().ok() }
+    }
+}
+
 /// Reads the reply that `bytes` begin with. Returns it and its length, or `None` if it has not
 /// come whole.
 ///
@@ -67,6 +80,11 @@ pub fn command(args: &[&[u8]]) -> Vec<u8> {
         bytes.extend_from_slice(b"\r\n");
     }
     bytes
+}
+
+/// A command in RESP, of words with spaces between them.
+pub fn line(words: &str) -> Vec<u8> {
+    command(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>())
 }
 
 #[cfg(test)]

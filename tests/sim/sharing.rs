@@ -1,17 +1,21 @@
 //! Keys that several clients write at once: what they ask for, and the history that is judged by
 //! whether some order of it makes sense.
 
+mod form;
+mod queue;
+
+use std::collections::BTreeMap;
+
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
+use self::form::Form;
+use self::queue::Visit;
 use crate::client::Op;
-use crate::linearizable::{self, Action, Answer, Call, Fault};
-use crate::reply::{Value, command};
+use crate::linearizable::{self, Action, Call, Fault};
+use crate::reply::Value;
 use crate::timeline::Timeline;
 use crate::world::World;
-
-/// Calls on a key before a new one takes its place.
-const CALLS_MAX: usize = 1000;
 
 /// Writes of unknown fate on a key before a new one takes its place: each may still take effect,
 /// which the checker has to reckon with from then on.
@@ -20,15 +24,56 @@ const UNKNOWN_MAX: usize = 6;
 /// Values of two writes are apart by this, so that no count of INCR gets from one to the next.
 const APART: i64 = 10_000;
 
-/// A key and all that was done to it.
+/// A key, or an element of a collection, and all that was done to it.
 #[derive(Debug, Default)]
 struct Shared {
+    form: Form,
     /// Calls, but for those that were refused: they must have had no effect.
     calls: Vec<Option<Call>>,
     /// Writes of unknown fate.
     unknown: usize,
     /// A value that was there lately.
     seen: i64,
+    /// What was read of a list, by call.
+    ranges: BTreeMap<usize, Vec<i64>>,
+}
+
+impl Shared {
+    /// Takes in a reply; `None` if no such reply may come.
+    fn hear(&mut self, number: usize, reply: &Value, now: u64) -> Option<()> {
+        let call = self.calls[number].as_mut()?;
+        call.answered = Some((now, self.form.decode(call.action, reply)?));
+        match reply {
+            Value::Bulk(Some(_)) => self.seen = reply.number()?,
+            Value::Array(Some(items)) => {
+                self.ranges.insert(number, items.iter().map(Value::number).collect::<Option<_>>()?);
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// What is wrong with its history; else whether that was not too crowded to tell.
+    fn judge(&self) -> Result<bool, String> {
+        if self.form == Form::Queue {
+            let visits = self.calls.iter().enumerate().filter_map(|(number, call)| {
+                Some(Visit::new(
+                    number,
+                    (*call)?,
+                    self.ranges.get(&number).map_or(&[], Vec::as_slice),
+                ))
+            });
+            return queue::check(&visits.collect::<Vec<_>>()).map(|()| true);
+        }
+        let calls: Vec<Call> = self.calls.iter().copied().flatten().collect();
+        match linearizable::check(&calls) {
+            Ok(()) => Ok(true),
+            Err(Fault::Crowded(_)) => Ok(false),
+            Err(fault) => {
+                Err(format!("not linearizable: {fault:?}\n{}", linearizable::story(&calls, &fault)))
+            }
+        }
+    }
 }
 
 /// All shared keys.
@@ -38,14 +83,14 @@ pub struct Sharing {
     keys: Vec<Shared>,
     /// Which of them are in use.
     places: Vec<usize>,
+    /// So many of the first may have lost writes.
+    retired: usize,
+    /// Whether four of five are lists, or elements of the other collections.
+    pub has_collections: bool,
     /// Calls that were told that their fate is unknown, or whose connection ended.
     pub unknown: usize,
     /// Calls that were told that nothing was done.
     pub refused: usize,
-}
-
-fn name(key: usize) -> Vec<u8> {
-    format!("shared-{key}").into_bytes()
 }
 
 impl Sharing {
@@ -54,18 +99,30 @@ impl Sharing {
         self.keys.iter().map(|key| key.calls.len()).sum()
     }
 
+    /// Those of them that were on collections.
+    pub fn calls_on_collections(&self) -> usize {
+        self.keys.iter().filter(|key| key.form != Form::String).map(|key| key.calls.len()).sum()
+    }
+
     /// The key in use at a place; a new one if enough was done to that.
     fn at(&mut self, place: usize) -> usize {
         while self.places.len() <= place {
-            self.places.push(self.keys.len());
-            self.keys.push(Shared::default());
+            let key = self.add();
+            self.places.push(key);
         }
         let key = &self.keys[self.places[place]];
-        if key.calls.len() >= CALLS_MAX || key.unknown >= UNKNOWN_MAX {
-            self.places[place] = self.keys.len();
-            self.keys.push(Shared::default());
+        if key.calls.len() >= key.form.calls_max() || key.unknown >= UNKNOWN_MAX {
+            self.places[place] = self.add();
         }
         self.places[place]
+    }
+
+    fn add(&mut self) -> usize {
+        let number = self.keys.len();
+        let form =
+            if self.has_collections { Form::ALL[number % Form::ALL.len()] } else { Form::String };
+        self.keys.push(Shared { form, ..Shared::default() });
+        number
     }
 
     /// The next call of a client on one of so many keys: its bytes, and what its answer is for. The
@@ -82,16 +139,16 @@ impl Sharing {
         let action = if only_reads {
             Action::Get
         } else {
-            draw(time, (shared.calls.len() as i64 + 1) * APART, shared.seen)
+            shared.form.draw(time, (shared.calls.len() as i64 + 1) * APART, shared.seen)
         };
         self.begin(key, line, action, time.now.0)
     }
 
     /// A call on a key, by the connection of a client.
     fn begin(&mut self, key: usize, line: usize, action: Action, now: u64) -> (Vec<u8>, Op) {
-        let calls = &mut self.keys[key].calls;
+        let Shared { form, calls, .. } = &mut self.keys[key];
         calls.push(Some(Call { line: Some(line as u64), action, invoked: now, answered: None }));
-        (encode(&name(key), action), Op::Shared(key, calls.len() - 1))
+        (form.encode(key, action), Op::Shared(key, calls.len() - 1))
     }
 
     /// Takes in that a call will never be answered.
@@ -104,7 +161,7 @@ impl Sharing {
 
     /// Takes in a reply. Says what is wrong with it, if no such reply may come at all.
     pub fn answer(&mut self, key: usize, call: usize, value: &Value, now: u64) -> Option<String> {
-        let answer = match value {
+        let heard = match value {
             Value::Error(text) if text.starts_with("UNKNOWN ") => {
                 self.lose(key, call);
                 return None;
@@ -114,21 +171,9 @@ impl Sharing {
                 self.keys[key].calls[call] = None;
                 return None;
             }
-            Value::Status(text) if text == "OK" => Answer::Done,
-            Value::Bulk(None) => Answer::Nothing,
-            Value::Integer(number) => Answer::Number(*number),
-            Value::Bulk(Some(bytes)) => {
-                let number = std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
-                let Some(number) = number else { return Some(format!("{value:?} is no number")) };
-                self.keys[key].seen = number;
-                Answer::Number(number)
-            }
-            other => return Some(format!("{other:?} in reply to a call on a shared key")),
+            _ => self.keys[key].hear(call, value, now),
         };
-        if let Some(call) = &mut self.keys[key].calls[call] {
-            call.answered = Some((now, answer));
-        }
-        None
+        heard.is_none().then(|| format!("{value:?} in reply to a call on a shared key"))
     }
 
     /// Judges the history of each key. Returns how many were too crowded to tell.
@@ -139,16 +184,11 @@ impl Sharing {
     pub fn judge(&self) -> Result<usize, String> {
         let mut crowded = 0;
         for (number, key) in self.keys.iter().enumerate() {
-            let calls: Vec<Call> = key.calls.iter().copied().flatten().collect();
-            let Err(fault) = linearizable::check(&calls) else { continue };
-            if matches!(fault, Fault::Crowded(_)) {
-                crowded += 1;
-            } else {
-                let key = String::from_utf8_lossy(&name(number)).into_owned();
-                let slot = slot_of(key.as_bytes());
-                let story = linearizable::story(&calls, &fault);
-                return Err(format!("{key} (slot {slot}) is not linearizable: {fault:?}\n{story}"));
-            }
+            let is_judged = key.judge().map_err(|story| {
+                let name = key.form.key(number);
+                format!("{:?} {number}, in {name} of slot {}: {story}", key.form, self.slot(number))
+            })?;
+            crowded += usize::from(!is_judged);
         }
         Ok(crowded)
     }
@@ -156,11 +196,16 @@ impl Sharing {
     /// Has new keys take the place of all that are in use.
     pub fn retire(&mut self) {
         self.places.clear();
+        self.retired = self.keys.len();
     }
 
     /// The slots of the keys in use.
     pub fn slots(&self) -> Vec<Slot> {
-        self.places.iter().map(|key| slot_of(&name(*key))).collect()
+        self.places.iter().map(|key| self.slot(*key)).collect()
+    }
+
+    fn slot(&self, key: usize) -> Slot {
+        slot_of(self.keys[key].form.key(key).as_bytes())
     }
 
     /// Keys so far.
@@ -175,39 +220,6 @@ fn is_refusal(text: &str) -> bool {
         || text.starts_with("BUSY ")
         || text.starts_with("MISCONF ");
     promises && text.contains("Nothing was changed") || text.starts_with("LOADING ")
-}
-
-fn encode(key: &[u8], action: Action) -> Vec<u8> {
-    let number = |value: i64| value.to_string().into_bytes();
-    let time = |time: u64| time.to_string().into_bytes();
-    match action {
-        Action::Get => command(&[b"GET", key]),
-        Action::Set(value, None) => command(&[b"SET", key, &number(value)]),
-        Action::Set(value, Some(lasts)) => {
-            command(&[b"SET", key, &number(value), b"PX", &time(lasts)])
-        }
-        Action::Create(value) => command(&[b"SET", key, &number(value), b"NX"]),
-        Action::Swap(old, new) => command(&[b"SET", key, &number(new), b"IFEQ", &number(old)]),
-        Action::Delete => command(&[b"DEL", key]),
-        Action::Increment => command(&[b"INCR", key]),
-        Action::Expire(lasts) => command(&[b"PEXPIRE", key, &time(lasts)]),
-        Action::TimeLeft => command(&[b"PTTL", key]),
-    }
-}
-
-fn draw(time: &mut Timeline, value: i64, seen: i64) -> Action {
-    let lasts = time.micros(1..=3000).as_micros() as u64;
-    match time.below(20) {
-        0..7 => Action::Get,
-        7..11 => Action::Set(value, None),
-        11 => Action::Set(value, Some(lasts)),
-        12 => Action::Create(value),
-        13 | 14 => Action::Swap(seen, value),
-        15 => Action::Delete,
-        16 | 17 => Action::Increment,
-        18 => Action::Expire(lasts),
-        _ => Action::TimeLeft,
-    }
 }
 
 /// The next thing that a client asks of one of the keys that it shares.
@@ -229,13 +241,13 @@ impl World {
         }
     }
 
-    /// Reads every shared key in use at every running host: each must be answered. Clients must be
-    /// quiet.
+    /// Reads every shared key that is not retired at every running host: each must be answered.
+    /// Clients must be quiet.
     pub fn read_shared(&mut self) {
         let (unknown, refused) = (self.sharing.unknown, self.sharing.refused);
         for host in self.running() {
             let reader = self.add_reader(host);
-            for key in self.sharing.places.clone() {
+            for key in self.sharing.retired..self.sharing.keys() {
                 let read = self.sharing.begin(key, reader, Action::Get, self.time.now.0);
                 self.clients[reader].script.push_back(read);
             }

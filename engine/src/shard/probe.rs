@@ -1,6 +1,7 @@
 //! What a checker may look at: slots as they stand, without changing anything.
 
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
 
@@ -69,6 +70,15 @@ impl<'a> Probe<'a> {
     /// the order in which they came about.
     pub fn contents(&self, slot: Slot) -> u64 {
         self.slots.seats[self.slots.place(slot)].table.digest(&self.around.context.hasher)
+    }
+
+    /// Whether a snapshot or an image stands inside the collection under a key of this shard.
+    pub fn is_half_sent(&self, key: &[u8]) -> bool {
+        let (slot, hash) = (slot_of(key), self.around.context.hasher.hash(key));
+        let group = self.slots.seats[self.slots.place(slot)].group.iter();
+        let snapshots = group.flat_map(|group| group.snapshots()).map(|(.., cursor)| cursor);
+        let image = self.slots.feed.disk.as_ref().and_then(|disk| disk.journal.image_cursor(slot));
+        snapshots.chain(image).any(|cursor| cursor.place > 0 && cursor.below - 1 == hash)
     }
 
     /// Slots on the move or waiting for their turn to move.

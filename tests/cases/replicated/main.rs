@@ -2,6 +2,7 @@
 //! nothing acknowledged is lost, nothing old is read, and service goes on.
 
 mod caches;
+mod collections;
 mod databases;
 mod disks;
 mod followers;

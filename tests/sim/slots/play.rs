@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use piccolo_engine::disk::SyncPolicy;
 use piccolo_engine::node::Keeps;
+use piccolo_schema::ids::Slot;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
@@ -31,6 +32,8 @@ const CALM_MICROS: (u64, u64) = (20_000, 300_000);
 pub struct Outcome {
     /// Calls of all clients on shared keys.
     pub calls: usize,
+    /// Those of them that were on collections.
+    pub calls_on_collections: usize,
     /// Shared keys: each has a history of its own.
     pub keys: usize,
     /// Histories in which too much happened at once to judge them.
@@ -105,7 +108,10 @@ impl Play {
         world.settle(60 * SECOND);
         world.checkers.slow = true;
         let hosts: Vec<usize> = (0..=nodes).collect();
-        world.add_sharing_clients(rng.random_range(4..=8), &hosts, rng.random_range(1..=5));
+        // Half of the seeds, among those with a cluster key and those without.
+        world.sharing.has_collections = seed % 4 >= 2;
+        let keys = if world.sharing.has_collections { 4..=12 } else { 1..=5 };
+        world.add_sharing_clients(rng.random_range(4..=8), &hosts, rng.random_range(keys));
         let (outcome, tears, thin) = (Outcome::default(), false, false);
         let mut play = Self { world, copies, sync, has_first_disk: true, outcome, tears, thin };
         play.note(0, &format!("{nodes} nodes, {copies} copies, shards {shards:?}, sync {sync:?}"));
@@ -143,6 +149,7 @@ impl Play {
         // What has just changed may not have been noticed yet.
         self.world.run(2 * SECOND);
         self.world.settle(120 * SECOND);
+        self.world.sharing.slots().into_iter().for_each(|slot| self.world.check_contents(slot));
         self.thin = false;
     }
 
@@ -257,6 +264,7 @@ impl Play {
         self.world.quiet_clients();
         self.world.read_shared();
         let (world, mut outcome) = (self.world, self.outcome);
+        Slot::all().for_each(|slot| world.check_contents(slot));
         let lost = world
             .said
             .iter()
@@ -268,6 +276,7 @@ impl Play {
         }
         outcome.keys = world.sharing.keys();
         outcome.calls = world.sharing.calls();
+        outcome.calls_on_collections = world.sharing.calls_on_collections();
         (outcome.unknown, outcome.refused) = (world.sharing.unknown, world.sharing.refused);
         outcome.simulated = Duration::from_micros(world.time.now.0);
         outcome

@@ -58,6 +58,11 @@ impl Journal {
         written
     }
 
+    /// How far a rewrite is in the image of a slot, if it stands there.
+    pub(crate) fn image_cursor(&self, slot: Slot) -> Option<Cursor> {
+        self.rewrite?.begun.filter(|(begun, _)| *begun == slot).map(|(_, cursor)| cursor)
+    }
+
     /// Notes that nothing of a slot is held any more.
     pub(crate) fn forget(&mut self, slot: Slot) {
         self.start_over(slot);

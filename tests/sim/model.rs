@@ -1,0 +1,199 @@
+//! A collection that has one writer, as it has to be. Each method that changes it returns the
+//! command that does the same, with spaces between its words.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use piccolo_engine::store::collection::Kind;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+/// Milliseconds of 1970 to the year 3000.
+const LATE: i64 = 32_503_680_000_000;
+
+/// Elements are numbers, each of which is used once.
+#[derive(Clone, Debug)]
+pub struct Model {
+    /// It has a hash tag, so that the collection can be renamed.
+    pub key: String,
+    /// As PEXPIRETIME tells it.
+    pub ends: i64,
+    kind: Kind,
+    /// Of each name.
+    digits: usize,
+    list: VecDeque<usize>,
+    /// Of the other kinds, with value or score.
+    named: BTreeMap<usize, usize>,
+    used: usize,
+    random: Xoshiro256PlusPlus,
+}
+
+impl Model {
+    /// Elements that one command of [`Self::fill`] brings.
+    pub const LOT: usize = 500;
+
+    /// An empty one.
+    pub fn new(kind: Kind, tag: &str, digits: usize, seed: u64) -> Self {
+        let (key, random) =
+            (format!("{{{}:{tag}}}", kind.name()), SeedableRng::seed_from_u64(seed));
+        Self {
+            key,
+            ends: -1,
+            kind,
+            digits,
+            list: VecDeque::new(),
+            named: BTreeMap::new(),
+            used: 0,
+            random,
+        }
+    }
+
+    /// Adds so many elements, the same whatever the seed is.
+    pub fn fill(&mut self, count: usize) -> Vec<String> {
+        (0..count).step_by(Self::LOT).map(|done| self.add(Self::LOT.min(count - done))).collect()
+    }
+
+    /// Adds, changes or removes some elements, or changes the expiry. It leaves some.
+    pub fn change(&mut self) -> String {
+        let is_short = self.list.len() + self.named.len() < 8;
+        match self.random.random_range(0..12) {
+            drawn if is_short || drawn < 2 => self.add(4),
+            2 if self.ends > 0 && self.random.random() => {
+                self.ends = -1;
+                format!("PERSIST {}", self.key)
+            }
+            2 => self.end_late(),
+            _ if self.kind == Kind::List => self.change_list(),
+            _ => self.change_named(),
+        }
+    }
+
+    /// Gives it an expiry that nobody lives to see.
+    pub fn end_late(&mut self) -> String {
+        self.ends = LATE + self.used as i64;
+        format!("PEXPIREAT {} {}", self.key, self.ends)
+    }
+
+    /// Gives it another key of its slot.
+    pub fn rename(&mut self) -> String {
+        let command = format!("RENAME {0} {0}+", self.key);
+        self.key.push('+');
+        command
+    }
+
+    /// Deletes it.
+    pub fn delete(&mut self) -> String {
+        (self.list, self.named, self.ends) = (VecDeque::new(), BTreeMap::new(), -1);
+        format!("DEL {}", self.key)
+    }
+
+    /// The command that reads it whole.
+    pub fn read(&self) -> String {
+        let key = &self.key;
+        match self.kind {
+            Kind::Hash => format!("HGETALL {key}"),
+            Kind::List => format!("LRANGE {key} 0 -1"),
+            Kind::Set => format!("SMEMBERS {key}"),
+            Kind::SortedSet => format!("ZRANGE {key} 0 -1 WITHSCORES"),
+        }
+    }
+
+    /// Panics unless these are the strings that [`Self::read`] has to be told.
+    #[track_caller]
+    pub fn assert_is(&self, told: &[String]) {
+        let width = if matches!(self.kind, Kind::List | Kind::Set) { 1 } else { 2 };
+        let mut found: Vec<&[String]> = told.chunks(width).collect();
+        let listed = self.list.iter().map(|name| (name, &0));
+        let mut wanted: Vec<_> = listed.chain(&self.named).collect();
+        match self.kind {
+            Kind::Hash | Kind::Set => found.sort_unstable(),
+            Kind::SortedSet => wanted.sort_by_key(|(_, score)| *score),
+            Kind::List => {}
+        }
+        assert_eq!(found.len(), wanted.len(), "elements of {}", self.key);
+        for (index, (name, value)) in wanted.into_iter().enumerate() {
+            let wanted = [self.name(*name), value.to_string()];
+            assert_eq!(found[index], &wanted[..width], "element {index} of {}", self.key);
+        }
+    }
+
+    fn name(&self, number: usize) -> String {
+        format!("{number:0digits$}", digits = self.digits)
+    }
+
+    fn unused(&mut self) -> usize {
+        self.used += 1;
+        self.used
+    }
+
+    fn add(&mut self, count: usize) -> String {
+        let verb = match self.kind {
+            Kind::Hash => "HSET",
+            Kind::List => "RPUSH",
+            Kind::Set => "SADD",
+            Kind::SortedSet => "ZADD",
+        };
+        let mut words = vec![verb.to_owned(), self.key.clone()];
+        for _ in 0..count {
+            let number = self.unused();
+            let (name, value) = (self.name(number), number * 7919 % 1000);
+            match self.kind {
+                Kind::List => self.list.push_back(number),
+                _ => _ = self.named.insert(number, value),
+            }
+            match self.kind {
+                Kind::Hash => words.extend([name, value.to_string()]),
+                Kind::SortedSet => words.extend([value.to_string(), name]),
+                Kind::List | Kind::Set => words.push(name),
+            }
+        }
+        words.join(" ")
+    }
+
+    fn change_list(&mut self) -> String {
+        let (number, len) = (self.unused(), self.list.len());
+        let index = self.random.random_range(0..len);
+        let (key, old, new) = (&self.key, self.name(self.list[index]), self.name(number));
+        let (gone, comes, command) = match self.random.random_range(0..8) {
+            0 => (0..0, Some(number), format!("LPUSH {key} {new}")),
+            1 => (index..index, Some(number), format!("LINSERT {key} BEFORE {old} {new}")),
+            2 => (index..index + 1, Some(number), format!("LSET {key} {index} {new}")),
+            3 => (index..index + 1, None, format!("LREM {key} 1 {old}")),
+            4 => (0..3, None, format!("LPOP {key} 3")),
+            5 => (len - 2..len, None, format!("RPOP {key} 2")),
+            6 => (0..0, self.list.pop_back(), format!("RPOPLPUSH {key} {key}")),
+            _ => {
+                self.list.pop_back();
+                (0..2, None, format!("LTRIM {key} 2 -2"))
+            }
+        };
+        self.list.drain(gone.clone());
+        if let Some(number) = comes {
+            self.list.insert(gone.start, number);
+        }
+        command
+    }
+
+    fn change_named(&mut self) -> String {
+        let from = self.random.random_range(0..=self.used);
+        let any = self.named.range(from..).chain(&self.named).next();
+        let (&(mut number), value) = any.expect("some are left");
+        let (key, name, more) = (&self.key, self.name(number), value + 300);
+        let (left, command) = match (self.kind, self.random.random_range(0..5)) {
+            (Kind::Hash, 0) => (Some(7), format!("HSET {key} {name} 7")),
+            (Kind::Hash, 1) => (Some(more), format!("HINCRBY {key} {name} 300")),
+            (Kind::Hash, _) => (None, format!("HDEL {key} {name}")),
+            (Kind::SortedSet, 0) => (Some(7), format!("ZADD {key} 7 {name}")),
+            (Kind::SortedSet, 1) => (Some(more), format!("ZINCRBY {key} 300 {name}")),
+            (Kind::SortedSet, 2) => {
+                let lowest = self.named.iter().min_by_key(|(_, score)| *score);
+                number = *lowest.expect("some are left").0;
+                (None, format!("ZPOPMIN {key}"))
+            }
+            (Kind::SortedSet, _) => (None, format!("ZREM {key} {name}")),
+            _ => (None, format!("SREM {key} {name}")),
+        };
+        self.named.remove(&number);
+        self.named.extend(left.map(|value| (number, value)));
+        command
+    }
+}

@@ -1,0 +1,108 @@
+//! What a history is about, and the commands and replies in which its calls are made.
+
+use crate::linearizable::{Action, Answer};
+use crate::reply::{Value, line};
+use crate::timeline::Timeline;
+
+/// Histories with successive numbers whose elements lie in the same collections, which so become
+/// large.
+const NEIGHBOURS: usize = 60;
+
+/// Linearizability is local, so that one element can be judged as if it were a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Form {
+    #[default]
+    String,
+    /// Of a hash.
+    Field,
+    /// Of a member of a sorted set.
+    Score,
+    /// Of a set. Its value is 1.
+    Member,
+    /// A whole list: `Set` pushes, `Delete` pops at the other end, `Get` reads all.
+    Queue,
+}
+
+impl Form {
+    pub(super) const ALL: [Self; 5] =
+        [Self::Queue, Self::Field, Self::Score, Self::Member, Self::String];
+
+    /// The key of the history of this number.
+    pub(super) fn key(self, number: usize) -> String {
+        match self {
+            Self::String | Self::Queue => format!("shared-{number}"),
+            _ => format!("{self:?}s-{}", number / NEIGHBOURS),
+        }
+    }
+
+    /// Calls of a history before a new one takes its place.
+    pub(super) fn calls_max(self) -> usize {
+        if self == Self::String { 1000 } else { 200 }
+    }
+
+    /// Something to do, with a new value and one that was there lately.
+    pub(super) fn draw(self, time: &mut Timeline, value: i64, seen: i64) -> Action {
+        let lasts = time.micros(1..=3000).as_micros() as u64;
+        match (self, time.below(20)) {
+            (_, 0..7) => Action::Get,
+            (Self::Member, 7..16) => Action::Create(1),
+            (Self::Queue, 7..14) | (_, 7..11) => Action::Set(value, None),
+            (Self::Member | Self::Queue, _) | (_, 15) => Action::Delete,
+            (Self::String, 11) => Action::Set(value, Some(lasts)),
+            (Self::String, 13 | 14) => Action::Swap(seen, value),
+            (Self::String, 18) => Action::Expire(lasts),
+            (Self::String, 19) => Action::TimeLeft,
+            (_, 11..15) => Action::Create(value),
+            _ => Action::Increment,
+        }
+    }
+
+    /// The command for a call in the history of this number.
+    pub(super) fn encode(self, number: usize, action: Action) -> Vec<u8> {
+        let key = self.key(number);
+        line(&match (self, action) {
+            (Self::String, Action::Get) => format!("GET {key}"),
+            (Self::String, Action::Set(value, None)) => format!("SET {key} {value}"),
+            (Self::String, Action::Set(value, Some(lasts))) => {
+                format!("SET {key} {value} PX {lasts}")
+            }
+            (Self::String, Action::Create(value)) => format!("SET {key} {value} NX"),
+            (Self::String, Action::Swap(old, new)) => format!("SET {key} {new} IFEQ {old}"),
+            (Self::String, Action::Delete) => format!("DEL {key}"),
+            (Self::String, Action::Increment) => format!("INCR {key}"),
+            (Self::String, Action::Expire(lasts)) => format!("PEXPIRE {key} {lasts}"),
+            (Self::String, Action::TimeLeft) => format!("PTTL {key}"),
+            (Self::Field, Action::Get) => format!("HGET {key} {number}"),
+            (Self::Field, Action::Set(value, None)) => format!("HSET {key} {number} {value}"),
+            (Self::Field, Action::Create(value)) => format!("HSETNX {key} {number} {value}"),
+            (Self::Field, Action::Delete) => format!("HDEL {key} {number}"),
+            (Self::Field, Action::Increment) => format!("HINCRBY {key} {number} 1"),
+            (Self::Score, Action::Get) => format!("ZSCORE {key} {number}"),
+            (Self::Score, Action::Set(value, None)) => format!("ZADD {key} {value} {number}"),
+            (Self::Score, Action::Create(value)) => format!("ZADD {key} NX {value} {number}"),
+            (Self::Score, Action::Delete) => format!("ZREM {key} {number}"),
+            (Self::Score, Action::Increment) => format!("ZINCRBY {key} 1 {number}"),
+            (Self::Member, Action::Get) => format!("SISMEMBER {key} {number}"),
+            (Self::Member, Action::Create(1)) => format!("SADD {key} {number}"),
+            (Self::Member, Action::Delete) => format!("SREM {key} {number}"),
+            (Self::Queue, Action::Get) => format!("LRANGE {key} 0 -1"),
+            (Self::Queue, Action::Set(value, None)) => format!("RPUSH {key} {value}"),
+            (Self::Queue, Action::Delete) => format!("LPOP {key}"),
+            _ => unreachable!("{action:?} is not drawn for a {self:?}"),
+        })
+    }
+
+    /// A reply as that to the same call on a string; `None` if no such reply may come.
+    pub(super) fn decode(self, action: Action, reply: &Value) -> Option<Answer> {
+        Some(match (self, action, reply) {
+            (Self::String, _, Value::Status(text)) if text == "OK" => Answer::Done,
+            (Self::String, Action::Set(..) | Action::Create(_), Value::Integer(_)) => return None,
+            (_, _, Value::Bulk(None))
+            | (_, Action::Create(_), Value::Integer(0))
+            | (Self::Member, Action::Get, Value::Integer(0)) => Answer::Nothing,
+            (_, Action::Set(..) | Action::Create(_), Value::Integer(_))
+            | (Self::Queue, Action::Get, Value::Array(Some(_))) => Answer::Done,
+            _ => Answer::Number(reply.number()?),
+        })
+    }
+}
