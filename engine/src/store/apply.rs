@@ -10,7 +10,11 @@ use crate::lender::Lender;
 
 /// Applies records to a table. Tables that they empty are kept, to be dropped in steps. A value
 /// that is nearly all of the records is not copied.
-pub(crate) fn apply(
+///
+/// # Errors
+///
+/// One cannot be read, or does not fit the table. What came before it is applied.
+pub fn apply(
     table: &mut Tables,
     hasher: KeyHasher,
     all: &Bytes,

@@ -4,7 +4,7 @@
 //! hash; a part is an array of buckets; a bucket points to an entry. What is unsafe in that is in
 //! `raw` and `buckets` alone, and `prefetch` can do no harm.
 
-pub(crate) mod apply;
+pub mod apply;
 mod buckets;
 pub mod collection;
 mod content;

@@ -2,6 +2,7 @@
 //! each reader. `tests/fuzz` looks for bytes that break it; here are true messages, damaged at
 //! random.
 
+mod collections;
 mod conversation;
 mod datagram;
 mod frame;
@@ -11,6 +12,9 @@ mod resp;
 mod saved;
 mod spoken;
 
+use piccolo_engine::store::collection::Kind;
+use piccolo_engine::store::record::{Alter, Record};
+use piccolo_schema::ids::Version;
 use piccolo_tests::for_seeds;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
@@ -39,6 +43,20 @@ fn commands_stand_damage() {
 }
 
 #[test]
+fn collections_stand_any_command_and_any_operation() {
+    let mut never_taken = collections::names();
+    let is_whole =
+        for_seeds("collections_stand_any_command_and_any_operation", 0..INPUTS / 40, |seed| {
+            let mut input = [0; 4096];
+            Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut input);
+            let taken = collections::hear(&input);
+            never_taken.retain(|name| !taken.contains(name));
+        });
+    // Chance seldom hits on several fitting words in a row, which is left to the fuzzer.
+    assert!(!is_whole || never_taken.len() < 8, "always refused: {never_taken:?}");
+}
+
+#[test]
 fn rdb_files_stand_damage() {
     let files = saved::files();
     for_seeds("rdb_files_stand_damage", 0..INPUTS, |seed| rdb::hear(&damaged(seed, 1, &files)));
@@ -47,8 +65,22 @@ fn rdb_files_stand_damage() {
 #[test]
 fn items_of_a_log_stand_damage() {
     let put = [&[1, 0][..], &[1; 8], &[1, 0, 0, 0, 1, 0, 0, 0], b"kv"].concat();
-    let change = [&[1, 0, 0, 0][..], &[1; 8], &(put.len() as u32).to_le_bytes(), &put].concat();
-    let items = [change, [&[5, 0, 0, 0][..], &[2; 16]].concat(), vec![6, 0, 0, 0]];
+    let change = |record: &[u8]| {
+        [&[1, 0, 0, 0][..], &[1; 8], &(record.len() as u32).to_le_bytes(), record].concat()
+    };
+    let alter = |kind: Kind| {
+        // Each operation that the kind has.
+        let operations: &[u8] = match kind {
+            Kind::List => &[3, 0, 2, b'a', 4, 1, 2, b'b', 5, 0, 1],
+            Kind::Set => &[1, 2, b'a', 1, 2, b'b', 2, 2, b'a'],
+            Kind::Hash | Kind::SortedSet => &[1, 2, b'a', 1, 3, 1, b'b', 64, 2, 2, b'a'],
+        };
+        let (key, version, mut record) = (kind.name().as_bytes(), Version::ZERO, Vec::new());
+        Record::Alter(Alter { key, kind, operations, expires: None, version }).write(&mut record);
+        change(&record)
+    };
+    let mut items = Kind::ALL.map(alter).to_vec();
+    items.extend([change(&put), [&[5, 0, 0, 0][..], &[2; 16]].concat(), vec![6, 0, 0, 0]]);
     assert!(log::hear(&items.concat()));
     for_seeds("items_of_a_log_stand_damage", 0..INPUTS / 40, |seed| {
         log::hear(&damaged(seed, 0, &items));
