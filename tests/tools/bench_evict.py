@@ -32,7 +32,7 @@ import time
 from itertools import accumulate
 
 from goals import Goals
-from servers import cpu_s, free_ports
+from servers import cpu_s, free_ports, resident
 
 VALUE = b"x" * 100
 HIT_BYTES = len(b"$100\r\n\r\n") + len(VALUE)
@@ -291,12 +291,6 @@ def memory(args, servers, _):
                 taken.append(resident(server.process))
             cells += [f"{max(taken) / limit:.2f}", f"{taken[-1] / limit:.2f}"]
         print(f"| {sizes} bytes | " + " | ".join(cells) + " |", flush=True)
-
-
-def resident(process):
-    """Bytes that the system counts."""
-    with open(f"/proc/{process.pid}/statm") as file:
-        return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
 def wait(args, servers, goals):

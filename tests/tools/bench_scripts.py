@@ -8,13 +8,12 @@ of the rounds, in each of which both servers are measured.
 """
 
 import argparse
-import subprocess
 from statistics import median
 
 from goals import Goals
 from nodes import cluster, redis_server
 from resp import Client
-from servers import cpu_s
+from servers import microseconds
 
 SCRIPT = "return redis.call('get', KEYS[1])"
 VALUE = b"v" * 100
@@ -31,16 +30,6 @@ def prepare(port, keys):
     name = client.call("SCRIPT", "LOAD", SCRIPT).decode()
     assert client.call("EVALSHA", name, 1, f"key:{0:012}") == VALUE
     return name
-
-
-def microseconds(server, calls, load):
-    """redis-benchmark fails at the first error that it is told."""
-    process, port = server
-    before = cpu_s([process])
-    subprocess.run(
-        f"redis-benchmark -q -p {port} -n {calls} {load}".split(), check=True, capture_output=True
-    )
-    return (cpu_s([process]) - before) * 1e6 / calls
 
 
 def main():

@@ -1,7 +1,9 @@
-"""Servers that a bench starts on loopback: their ports, and the processor time they take."""
+"""Servers that a bench starts on loopback: their ports, and the processor and memory they take."""
 
 import ctypes
+import os
 import socket
+import subprocess
 import time
 
 
@@ -25,3 +27,19 @@ def cpu_clock(process):
     if ctypes.CDLL(None).clock_getcpuclockid(process.pid, ctypes.byref(clock)):
         raise ProcessLookupError(process.pid)
     return clock.value
+
+
+def microseconds(server, calls, load):
+    """Of CPU for each call of redis-benchmark, which fails at the first error that it is told."""
+    process, port = server
+    before = cpu_s([process])
+    subprocess.run(
+        f"redis-benchmark -q -p {port} -n {calls} {load}".split(), check=True, capture_output=True
+    )
+    return (cpu_s([process]) - before) * 1e6 / calls
+
+
+def resident(process):
+    """Bytes that the system counts."""
+    with open(f"/proc/{process.pid}/statm") as file:
+        return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

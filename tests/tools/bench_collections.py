@@ -1,0 +1,132 @@
+#!/usr/bin/env python3
+"""What hashes, lists, sets and sorted sets cost, beside redis-server in the same run.
+
+One shard without copies, 50 connections of redis-benchmark. Names and values have 16 bytes. In each
+round both servers are measured; a ratio is the median of those of the rounds. Every kind and size
+has new servers, so that no memory is used a second time.
+
+  bench_collections.py --piccolo target/release/piccolo [--rounds 5] [--elements 1000000]
+"""
+
+import argparse
+import contextlib
+import random
+import time
+from functools import partial
+from statistics import median
+
+from nodes import cluster, redis_server
+from resp import Client, encode
+from servers import microseconds, resident
+
+VALUE = "v" * 16
+# redis-benchmark puts a number of 12 digits in place of this.
+ANY = "__rand_int__"
+SMALL = 10
+# While collections are filled: elements of a command, and commands under way.
+LOT = 1000
+PIPELINE = 10
+# By pipeline: calls of one measurement, for each element of a large collection.
+CALLS = {1: 0.04, 16: 0.2}
+# By kind: the command that adds, and its words for one name.
+KINDS = {
+    "hash": ("HSET", lambda name: (name, VALUE)),
+    "list": ("RPUSH", lambda name: (name,)),
+    "set": ("SADD", lambda name: (name,)),
+    "sorted set": ("ZADD", lambda name: (random.randrange(1_000_000), name)),
+}
+# The first collection that is filled.
+KEY = "{0}"
+# By kind: a load, and how many times the names that are there it draws from.
+LOADS = {
+    "hash": {
+        "HGET": (f"HGET {KEY} name{ANY}", 1),
+        "HSET": (f"HSET {KEY} name{ANY} data{ANY}", 1),
+    },
+    "list": {"LPUSH": (f"LPUSH {KEY} name{ANY}", 1), "LPOP": (f"LPOP {KEY}", 1)},
+    "set": {"SADD of a new member": (f"SADD {KEY} name{ANY}", 100)},
+    "sorted set": {
+        "ZADD of a new score": (f"ZADD {KEY} {ANY} name{ANY}", 1),
+        "ZRANGE 0 9": (f"ZRANGE {KEY} 0 9", 1),
+    },
+}
+
+
+@contextlib.contextmanager
+def both(piccolo):
+    with cluster(piccolo, 1, ["--shards=1", "--pin=off"]) as [node], redis_server() as redis:
+        yield [(node.process, node.ports["client"]), redis]
+
+
+def filling(kind, size, elements):
+    """The commands that make collections of one size, with so many elements in all."""
+    verb, words = KINDS[kind]
+    lots = [range(first, min(first + LOT, size)) for first in range(0, size, LOT)]
+    lots = [[word for number in lot for word in words(f"name{number:012}")] for lot in lots]
+    return [encode(verb, f"{{{key}}}", *lot) for key in range(elements // size) for lot in lots]
+
+
+def fill(server, commands, elements):
+    """Returns by how many resident bytes an element the server has grown."""
+    process, port = server
+    client, before = Client(port), resident(process)
+    for first in range(0, len(commands), PIPELINE):
+        lot = commands[first : first + PIPELINE]
+        client.socket.sendall(b"".join(lot))
+        for _ in lot:
+            client.reply()
+    return (resident(process) - before) / elements
+
+
+def milliseconds(server, command):
+    """Until a command on a copy of the collection is answered, and a PING sent after that."""
+    client = Client(server[1])
+    assert client.call("COPY", KEY, f"{KEY}copy") == b"1"
+    began = time.perf_counter()
+    client.call(*command.split())
+    client.call("PING")
+    spent = time.perf_counter() - began
+    client.call("DEL", f"{KEY}renamed")
+    return spent * 1000
+
+
+def row(servers, what, rounds, measure):
+    figures = [[measure(server) for server in servers] for _ in range(rounds)]
+    ours, theirs = map(median, zip(*figures, strict=True))
+    ratio = median(one / other for one, other in figures)
+    print(f"| {what} | {ours:.2f} | {theirs:.2f} | {ratio:.2f} |", flush=True)
+
+
+def report(servers, kind, size, args):
+    of, commands = f"{kind} of {size:,}", filling(kind, size, args.elements)
+    measure = partial(fill, commands=commands, elements=args.elements)
+    row(servers, f"{of} | resident bytes an element", 1, measure)
+    if size > SMALL:
+        for command in (f"RENAME {KEY}copy {KEY}renamed", f"DEL {KEY}copy"):
+            measure = partial(milliseconds, command=command)
+            row(servers, f"{of} | {command.split()[0]}, ms", min(args.rounds, 3), measure)
+    elif kind != "hash":
+        return
+    for name, (command, spread) in LOADS[kind].items():
+        for pipeline, share in CALLS.items():
+            load = f"-P {pipeline} -r {size * spread} {command}"
+            measure = partial(microseconds, calls=int(args.elements * share), load=load)
+            row(servers, f"{of} | {name}, pipeline {pipeline}, CPU us", args.rounds, measure)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--elements", type=int, default=1_000_000)
+    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
+    args = parser.parse_args()
+    print("| collection | what | piccolo | redis-server | ratio |\n|---|---|---:|---:|---:|")
+    for kind in args.kinds:
+        for size in (SMALL, args.elements):
+            with both(args.piccolo) as servers:
+                report(servers, kind, size, args)
+
+
+if __name__ == "__main__":
+    main()
