@@ -15,7 +15,8 @@ use crate::disk::stand::{Holdings, SlotState, Stand};
 use crate::disk::{DiskError, Opening, SyncPolicy, Writer};
 use crate::lender::Lender;
 use crate::store::apply::apply_record;
-use crate::store::record::{Patch, Record};
+use crate::store::collection::{Editor, Kind, OwnedCollection};
+use crate::store::record::{Alter, Patch, Record};
 use crate::store::{Entry, KeyHasher, Tables};
 
 pub(super) const CLUSTER: ClusterId = ClusterId(1);
@@ -23,6 +24,8 @@ const HASHER: KeyHasher = KeyHasher::new(CLUSTER);
 const SHARDS: usize = 2;
 const SLOTS: usize = 4;
 const SEGMENT_BYTES: usize = 192 << 10;
+/// The key of a list, in which an operation shows that is done twice.
+const LIST: [u8; 1] = [15];
 
 pub(super) struct Life {
     pub(super) writer: Writer<Disk>,
@@ -56,12 +59,27 @@ impl Past {
         for (database, table) in self.table.iter() {
             table.walk(&HASHER, 0, |hash, entry| {
                 let place = hash.rotate_left(database.number().into());
-                digest ^= check(&entry.value[..8], place ^ entry.version.packed());
+                let list = table.collection(hash, entry.key).ok().flatten();
+                let strings = list.iter().flat_map(|list| list.iter().map(|element| element.name));
+                let strings = strings.chain(list.is_none().then_some(entry.value));
+                digest ^=
+                    strings.fold(place ^ entry.version.packed(), |sum, one| check(&one[..8], sum));
                 true
             });
         }
         self.states.push((ticket, digest));
     }
+}
+
+/// Operations that leave two more strings at the head of any list.
+fn pushes(string: &[u8]) -> Vec<u8> {
+    let (mut list, mut operations) = (OwnedCollection::new(Kind::List), Vec::new());
+    let mut editor = Editor::new(&mut list, &HASHER, Some(&mut operations));
+    editor.insert(0, b"passing");
+    editor.insert(0, string);
+    editor.insert(2, &string[..8]);
+    editor.cut(1..2);
+    operations
 }
 
 /// The slots of the shard of this number, among all.
@@ -124,9 +142,15 @@ impl Life {
         // Each key keeps to one database, so that there are no more entries than keys.
         let database = Database::of_node([0, 5, 0, 32][usize::from(key[0] % 4)]).unwrap();
         let table = past.table.select(database);
+        let operations;
         let record = match self.dice.below(100) {
             0 => Record::Clear,
             1..10 => Record::Delete(key),
+            _ if *key == LIST => {
+                operations = pushes(value);
+                let (kind, operations) = (Kind::List, &operations);
+                Record::Alter(Alter { key, kind, operations, expires: None, version })
+            }
             10..30 if table.get(HASHER.hash(key), key).is_some() => Record::Patch(Patch {
                 key,
                 offset: self.dice.below(8),
