@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Breaks the slot group or the shard in one place at a time, and fails if no test notices.
+"""Breaks the group, the shard or the store in one place at a time, and fails if no test notices.
 
 usage: mutants.py FOLDER [NAME...]
 
@@ -20,6 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 GROUP = "ring/src/group/"
 MODEL = "ring/tests/model/"
 SHARD = "engine/src/shard/"
+STORE = "engine/src/store/"
 
 # Name, file, what stands there exactly once, and what stands there in the mutant.
 MUTANTS = [
@@ -99,6 +100,11 @@ MUTANTS = [
      "(*held, lot(slot, *node))", "(held.place, lot(slot, *node))"),
     ("answer before the leader's disk has it", SHARD + "slots/acknowledgement.rs",
      "(lacks_copies || lacks_disk)", "(lacks_copies || lacks_disk && false)"),
+    ("a string overtakes another in a large list", STORE + "collection/large.rs",
+     "elements.spot(index), false,", "elements.spot(index - usize::from(index == 7)), false,"),
+    ("a field of a large hash keeps its value", STORE + "collection/large.rs",
+     "(replaces, Some(new)) =>",
+     "(true, Some(_)) if self.kind == Kind::Hash => {} (replaces, Some(new)) =>"),
 ]
 
 # Who looks, and what tells after how much it noticed.

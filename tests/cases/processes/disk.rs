@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use crate::collections::models::{compare, planned, say};
 use crate::harness::process::{folder, piccolo, run, run_well, unpacked};
 use crate::harness::{Client, Node, Reply, until};
 
@@ -153,7 +154,16 @@ fn a_file_that_is_replaced_under_a_node_stops_writes_and_is_left_as_it_is() {
 }
 
 /// A small file system, for as long as this is kept. Only root can make one.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(pub(crate) PathBuf);
+
+impl SmallDisk {
+    pub(crate) fn mount(path: PathBuf, bytes: usize) -> Self {
+        fs::create_dir(&path).unwrap();
+        let size = format!("size={bytes}");
+        run_well(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&path));
+        Self(path)
+    }
+}
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
@@ -163,9 +173,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_small_disk_is_written_over_many_times_and_refuses_only_while_it_is_full() {
-    let disk = SmallDisk(folder("disk-full").join("data"));
-    fs::create_dir(&disk.0).unwrap();
-    run_well(Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"]).arg(&disk.0));
+    let disk = SmallDisk::mount(folder("disk-full").join("data"), 48 << 20);
     let mut node = node_on(&disk.0, "everysec");
     let mut client = start(&mut node);
     for number in 0..20_000 {
@@ -207,4 +215,28 @@ fn a_directory_of_the_first_format_opens_whole() {
     wanted.insert("patched".into(), entry("\0".repeat(300_000) + "xy", -1));
     wanted.insert("typed".into(), entry("{}".into(), -1));
     assert!(contents(&mut start(&mut node)) == wanted);
+}
+
+/// Collections of each kind and form, in images and in changes behind them. It never changes:
+/// every later version has to open it whole.
+#[test]
+fn a_directory_of_the_third_format_opens_whole() {
+    let mut node = node_on(&unpacked("format-3").join("data"), "everysec");
+    let mut client = start(&mut node);
+    compare(&mut client, &planned(&[3, 7000]).0);
+    assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(8));
+    assert_eq!(client.call(&["SELECT", "1"]), Reply::ok());
+    let mut ending = planned(&[3, 200]).0;
+    for model in &mut ending {
+        model.end_late();
+    }
+    compare(&mut client, &ending);
+    let scores = ["low", "-inf", "", "-0.25", "high", "1234567.875"];
+    assert_eq!(
+        say(&mut client, "ZRANGE scores 0 -1 WITHSCORES"),
+        Reply::Array(scores.map(|word| Reply::bulk(word.as_bytes())).to_vec())
+    );
+    assert_eq!(say(&mut client, "HGET values long"), Reply::bulk(&vec![b'x'; 300_000]));
+    assert_eq!(say(&mut client, "HGET values empty"), Reply::bulk(b""));
+    assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(10));
 }

@@ -8,15 +8,15 @@ use crate::harness::process::show;
 use crate::harness::{Cluster, Node, Reply, until};
 
 /// Bytes that a node may hold.
-const LIMIT: u64 = 16 << 20;
+pub(crate) const LIMIT: u64 = 16 << 20;
 /// Bytes of a value at most: each has another length.
 const VALUE: usize = 3000;
 /// Writes on their way at once.
 const PIPELINE: usize = 200;
 /// What a node holds at most, in its limits: short of that, what comes in a moment.
-const HELD_MAX: f64 = 1.1;
+pub(crate) const HELD_MAX: f64 = 1.1;
 
-const CACHE: [&str; 4] = ["--max-memory", "16m", "--evict", "allkeys-lru"];
+pub(crate) const CACHE: [&str; 4] = ["--max-memory", "16m", "--evict", "allkeys-lru"];
 
 #[test]
 fn a_full_node_takes_twice_its_memory() {
@@ -78,7 +78,7 @@ fn write(cluster: &Cluster, run: usize, bytes: u64) -> f64 {
 }
 
 /// Bytes of everything that each node holds.
-fn held(cluster: &Cluster) -> Vec<u64> {
+pub(crate) fn held(cluster: &Cluster) -> Vec<u64> {
     let bytes = |node: &Node| {
         let (_, body) = node.admin.get("/v1/node").unwrap();
         let status: Value = serde_json::from_str(&body).unwrap();

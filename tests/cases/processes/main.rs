@@ -9,6 +9,7 @@
 mod bad_input;
 mod clients;
 mod clients_under_change;
+mod collections;
 mod crash;
 mod dev;
 mod disk;

@@ -62,7 +62,7 @@ fn served(node: &Node) -> Client {
     client
 }
 
-fn kill_all(cluster: &mut Cluster) {
+pub(crate) fn kill_all(cluster: &mut Cluster) {
     let ids = cluster.live().map(|node| node.running().pid().to_string());
     run_well(Command::new("kill").arg("-KILL").args(ids));
     for node in &mut cluster.nodes {

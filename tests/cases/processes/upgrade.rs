@@ -6,12 +6,17 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use piccolo_schema::key_slot::slot_of;
+
+use crate::collections::models::{compare, planned, say, written};
 use crate::harness::process::{piccolo, show};
-use crate::harness::{Client, Cluster, Node, Reply};
+use crate::harness::{Client, Cluster, Node, Reply, until};
 use crate::loadgen::{end_without_loss, verify, wait_for_keys};
 
 /// Keys that share a slot, beside those that are written all the time.
 const TAGGED: usize = 300;
+/// Of collections: so many that each node leads some.
+const SIZES: [usize; 8] = [1, 2, 3, 4, 5, 6, 200, 10_000];
 /// How long verify may take to read everything back.
 const READ_BACK_LIMIT: Duration = Duration::from_mins(2);
 
@@ -19,7 +24,7 @@ const READ_BACK_LIMIT: Duration = Duration::from_mins(2);
 #[test]
 #[ignore = "the long set builds the released node"]
 fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
-    let released = PathBuf::from(env::var_os("PICCOLO_RELEASED").expect("the released node"));
+    let released = released();
     let mut cluster = Cluster::start_as("upgrade", 3, &[], &released);
     write_tagged(&mut cluster.nodes[0].connect());
     let mut verify = verify(&cluster, "upgrade", &[]);
@@ -49,6 +54,56 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         assert!(!printed.contains("cannot be read"), "{}: {printed}", node.name);
     }
     show(&format!("upgrade: {} writes acknowledged\n", found["acknowledged"]));
+}
+
+#[test]
+#[ignore = "the long set builds the released node"]
+fn collections_are_refused_until_the_last_released_node_is_replaced() {
+    let mut cluster = Cluster::start_as("upgrade-refused", 3, &[], &released());
+    (0..2).for_each(|at| replace(&mut cluster, at, &piccolo()));
+    let mut client = cluster.nodes[0].connect();
+    for command in planned(&SIZES).1 {
+        let reply = say(&mut client, &command);
+        assert!(reply.text().contains("upgrade every node first"), "{command:.40}: {reply:?}");
+    }
+    assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(0));
+    replace(&mut cluster, 2, &piccolo());
+    compare(&mut cluster.nodes[2].connect(), &written(&mut client, &SIZES));
+}
+
+#[test]
+#[ignore = "the long set builds the released node"]
+fn a_released_node_that_joins_gets_no_slot_with_collections() {
+    let mut cluster = Cluster::start("upgrade-late", 3, &[]);
+    let (mut client, admin) = (cluster.nodes[0].connect(), cluster.nodes[0].admin);
+    let mut models = written(&mut client, &SIZES);
+    let slots: Vec<usize> =
+        models.iter().map(|model| slot_of(model.key.as_bytes()).index()).collect();
+    let late = Node::new("d", &cluster.folder).program(&released());
+    cluster.nodes.push(late.flags(["--join", &cluster.seeds()]));
+    cluster.nodes[3].start();
+    until(READ_BACK_LIMIT, "it has all other slots that are meant for it", || {
+        for model in &mut models {
+            assert_eq!(say(&mut client, &model.change()).error(), None, "{}", model.key);
+        }
+        let (leaders, wished) = (admin.leaders()?, admin.wished()?);
+        assert!(slots.iter().all(|slot| leaders[*slot] != "d"));
+        let astray: Vec<usize> =
+            (0..leaders.len()).filter(|at| leaders[*at] != wished[*at]).collect();
+        let is_done = !astray.is_empty() && astray.iter().all(|slot| slots.contains(slot));
+        is_done.then_some(()).ok_or(format!("{} slots are astray", astray.len()))
+    });
+    let printed = cluster.nodes[3].running().printed();
+    assert!(!printed.contains("cannot be read"), "{printed}");
+    cluster.nodes[1].kill();
+    compare(&mut client, &models);
+    cluster.nodes[1].start();
+    replace(&mut cluster, 3, &piccolo());
+    compare(&mut cluster.nodes[3].connect(), &models);
+}
+
+fn released() -> PathBuf {
+    env::var_os("PICCOLO_RELEASED").expect("the released node").into()
 }
 
 fn try_what_is_new(node: &Node) -> [Reply; 3] {

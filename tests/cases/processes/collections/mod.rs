@@ -1,0 +1,5 @@
+//! Hashes, lists, sets and sorted sets at real nodes, each compared whole with a model.
+
+mod memory;
+pub(crate) mod models;
+mod troubles;

@@ -1,0 +1,52 @@
+//! Models of collections, and what a client finds of them.
+
+use std::time::Duration;
+
+use piccolo_engine::store::collection::Kind;
+use piccolo_tests::model::Model;
+
+use crate::harness::{Client, Reply, until};
+
+/// Digits of an element.
+const DIGITS: usize = 10;
+
+/// The reply to a command with spaces between its words.
+#[track_caller]
+pub(crate) fn say(client: &mut Client, command: &str) -> Reply {
+    client.call(&command.split(' ').collect::<Vec<_>>())
+}
+
+/// A collection of each kind and size, and the commands that make them.
+pub(crate) fn planned(sizes: &[usize]) -> (Vec<Model>, Vec<String>) {
+    let (mut models, mut commands) = (Vec::new(), Vec::new());
+    for (size, kind) in sizes.iter().flat_map(|size| Kind::ALL.map(|kind| (*size, kind))) {
+        let mut model = Model::new(kind, &size.to_string(), DIGITS, size as u64);
+        commands.extend(model.fill(size));
+        models.push(model);
+    }
+    (models, commands)
+}
+
+/// Writes a collection of each kind and size.
+#[track_caller]
+pub(crate) fn written(client: &mut Client, sizes: &[usize]) -> Vec<Model> {
+    let (models, commands) = planned(sizes);
+    for command in commands {
+        assert_eq!(say(client, &command).error(), None, "{command:.60}");
+    }
+    models
+}
+
+/// Each is as it has to be, as soon as it is served.
+#[track_caller]
+pub(crate) fn compare(client: &mut Client, models: &[Model]) {
+    for model in models {
+        let told =
+            until(Duration::from_mins(1), &model.read(), || match say(client, &model.read()) {
+                Reply::Array(told) => Ok(told),
+                other => Err(other.text()),
+            });
+        model.assert_is(&told.iter().map(Reply::text).collect::<Vec<_>>());
+        assert_eq!(client.call(&["PEXPIRETIME", &model.key]), Reply::Integer(model.ends));
+    }
+}

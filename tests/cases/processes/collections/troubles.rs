@@ -1,0 +1,183 @@
+//! Collections are written to while nodes come, go and are killed. `PICCOLO_ELEMENTS` says how
+//! large the large ones are.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use piccolo_schema::key_slot::slot_of;
+use piccolo_tests::model::Model;
+
+use super::models::{compare, say, written};
+use crate::disk::SmallDisk;
+use crate::harness::process::{folder, piccolo, run_well, show};
+use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
+use crate::outage::kill_all;
+
+const LIMIT: Duration = Duration::from_mins(5);
+
+/// Changes of a collection between two rests of its writer.
+const BURST: usize = 4;
+
+/// Elements up to which no client may see an error while nodes join and leave. A collection that is
+/// renamed, or has arrived, goes into the log in one turn, which on a busy machine may outlast a
+/// lease.
+const SMOOTH_ELEMENTS_MAX: usize = 100_000;
+
+#[test]
+fn nothing_is_lost_while_nodes_join_leave_are_killed_and_come_back_from_disk() {
+    let size = env::var("PICCOLO_ELEMENTS").map_or(20_000, |size| size.parse().unwrap());
+    let folder = folder("collections");
+    // On a small disk a log is soon rewritten.
+    let disk = SmallDisk::mount(folder.join("data"), (256 << 20) + 3000 * size);
+    let data = ["a", "b", "c", "d"].map(|name| disk.0.join(name));
+    let flags =
+        |at: usize| ["--sync=always", "--drain=240", "--data-dir", data[at].to_str().unwrap()];
+    let mut first = Node::new("a", &folder).flags(flags(0)).flags(["--create"]);
+    first.start();
+    first.wait_ready();
+    let models = written(&mut first.connect(), &[size, 20]);
+    let slot = slot_of(models[0].key.as_bytes());
+    let mut stage = Stage { cluster: Cluster { nodes: vec![first], folder }, models };
+    let write = if size <= SMOOTH_ELEMENTS_MAX { Writer::plainly } else { Writer::exactly_once };
+    stage.play("three nodes join", write, |cluster| {
+        (1..4).for_each(|at| _ = cluster.add(&flags(at)));
+    });
+    stage.play("one leaves", write, |cluster| {
+        let mut leaver = cluster.nodes.remove(1);
+        run_well(Command::new(piccolo()).args(["leave", "--admin", &leaver.admin.0.to_string()]));
+        assert!(leaver.process.take().unwrap().wait(LIMIT).success());
+    });
+    stage.play("a leader is killed", Writer::exactly_once, |cluster| {
+        let name = &cluster.settle()[slot.index()];
+        let leader = cluster.nodes.iter_mut().find(|node| node.name == *name).unwrap();
+        leader.kill();
+        leader.start();
+    });
+    stage.play("logs are rewritten, and all are killed", Writer::exactly_once, |cluster| {
+        outgrow_logs(cluster, &disk.0, 100_000 + 4 * size);
+        kill_all(cluster);
+        cluster.nodes.iter_mut().for_each(Node::start);
+    });
+}
+
+/// Writes a string of so many bytes again and again, until no segment is left that is there now.
+fn outgrow_logs(cluster: &Cluster, disk: &Path, bytes: usize) {
+    let segments = || -> BTreeSet<PathBuf> {
+        let files = cluster.live().flat_map(|node| fs::read_dir(disk.join(&node.name)).unwrap());
+        let paths = files.map(|file| file.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|end| end == "segment")).collect()
+    };
+    let (old, value, mut client) = (segments(), "x".repeat(bytes), cluster.nodes[0].connect());
+    assert!(!old.is_empty());
+    until(LIMIT, "every log is rewritten", || {
+        let reply = client.call(&["SET", "ballast", &value]);
+        segments()
+            .intersection(&old)
+            .next()
+            .map_or(Ok(()), |left| Err(format!("{}, {reply:?}", left.display())))
+    });
+}
+
+struct Stage {
+    cluster: Cluster,
+    models: Vec<Model>,
+}
+
+impl Stage {
+    /// Has every collection changed until a trouble is over and the cluster has settled.
+    fn play(
+        &mut self,
+        what: &str,
+        write: fn(&mut Writer, &str),
+        trouble: impl FnOnce(&mut Cluster) + Send,
+    ) {
+        let (Self { cluster, models }, watch) = (self, Stopwatch::start());
+        let doors: Vec<SocketAddr> = cluster.live().map(|node| node.client).collect();
+        let writers: Vec<Writer> = thread::scope(|scope| {
+            let troubling = scope.spawn(|| {
+                trouble(cluster);
+                cluster.settle();
+            });
+            let change = |model: &mut Model| {
+                let mut writer = Writer::new(&doors, format!("{}count", model.key));
+                write(&mut writer, &model.rename());
+                until(2 * LIMIT, what, || {
+                    (0..BURST).for_each(|_| write(&mut writer, &model.change()));
+                    troubling.is_finished().then_some(()).ok_or("it goes on".to_owned())
+                });
+                writer
+            };
+            thread::scope(|scope| {
+                let writers: Vec<_> =
+                    models.iter_mut().map(|model| scope.spawn(|| change(model))).collect();
+                writers.into_iter().map(|writer| writer.join().unwrap()).collect()
+            })
+        });
+        compare(&mut cluster.nodes[1].connect(), models);
+        let changes: usize = writers.iter().map(|writer| writer.done).sum();
+        let errors: usize = writers.iter().map(|writer| writer.errors).sum();
+        show(&format!("{what}: {changes} changes and {errors} errors in {:.1?}\n", watch.passed()));
+    }
+}
+
+/// The only one of a collection.
+struct Writer {
+    doors: Vec<SocketAddr>,
+    /// At the first of them.
+    client: Option<Client>,
+    /// A new key in the slot of the collection.
+    counter: String,
+    done: usize,
+    errors: usize,
+}
+
+impl Writer {
+    fn new(doors: &[SocketAddr], counter: String) -> Self {
+        Self { doors: doors.to_vec(), client: None, counter, done: 0, errors: 0 }
+    }
+
+    /// Takes no error.
+    fn plainly(&mut self, command: &str) {
+        let client = self.client.get_or_insert_with(|| Client::connect(self.doors[0]));
+        assert_eq!(say(client, command).error(), None, "{command}");
+        self.done += 1;
+    }
+
+    /// Counts in the same transaction, which tells the fate of a write that was not answered.
+    fn exactly_once(&mut self, command: &str) {
+        until(LIMIT, command, || {
+            self.attempt(command).map_err(|error| {
+                self.doors.rotate_left(1);
+                self.errors += 1;
+                error.to_string()
+            })
+        });
+        self.done += 1;
+    }
+
+    fn attempt(&mut self, command: &str) -> Result<(), Box<dyn std::error::Error>> {
+        let mut client =
+            self.client.take().map_or_else(|| Client::try_connect(self.doors[0]), Ok)?;
+        let mut call = |words: &[&str]| match client.try_call(words) {
+            Ok(Reply::Error(text)) => Err(text),
+            other => other.map_err(|error| error.to_string()),
+        };
+        call(&["WATCH", &self.counter])?;
+        let counted = call(&["GET", &self.counter])?.text().parse().unwrap_or(0);
+        if counted == self.done + 1 {
+            return Ok(());
+        }
+        assert_eq!(counted, self.done, "acknowledged writes of {}", self.counter);
+        call(&["MULTI"])?;
+        call(&command.split(' ').collect::<Vec<_>>())?;
+        call(&["INCR", &self.counter])?;
+        let Reply::Array(replies) = call(&["EXEC"])? else { return Err("aborted".into()) };
+        assert_eq!(replies[0].error(), None, "{command}");
+        self.client = Some(client);
+        Ok(())
+    }
+}
