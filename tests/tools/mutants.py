@@ -88,8 +88,8 @@ MUTANTS = [
      "                    self.gates.open(&mut self.seats[place].gated, all)\n"
      "                {\n                    around.reply(asker, &reply);"),
     ("serve an entry that has ended", "engine/src/keyspace.rs",
-     ".is_some_and(|entry| entry.expires.is_some_and(|at| at <= self.now))",
-     ".is_some_and(|entry| entry.expires.is_some_and(|at| at.0 == 0))"),
+     "entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now)",
+     "entry.and_then(|entry| entry.expires).is_some_and(|at| at.0 == 0)"),
     ("repeat a write of unknown fate", SHARD + "clients/asking.rs",
      "asking.to == lost && !asking.write)", "asking.to == lost)"),
     ("overtake what was sent another way", SHARD + "clients/requests.rs",
