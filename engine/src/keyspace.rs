@@ -5,8 +5,6 @@ mod bulk;
 mod changes;
 mod collections;
 
-use std::ops::Range;
-
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
@@ -14,7 +12,7 @@ use piccolo_schema::time::UnixMillis;
 
 use crate::lender::Lender;
 use crate::long::Long;
-use crate::store::record::Record;
+use crate::store::record::{Patch, Record};
 use crate::store::{Entry, HELD_BYTES_MIN, KeyHasher, Policy, Tables};
 
 pub use changes::Changes;
@@ -304,19 +302,16 @@ impl<'a> Keyspace<'a> {
         self.changed_as_stored(key);
     }
 
-    /// Writes a value that is the one of the live entry under `key`, if there is one, but for this
-    /// part of it.
-    pub fn put_part(
-        &mut self,
-        key: Key<'_>,
-        value: &[u8],
-        part: Range<usize>,
-        expires: Option<UnixMillis>,
-    ) {
-        let there = self.look(key).is_some();
-        self.tables.open.put_value(key.hash, key.bytes, value, expires, self.version);
-        if there {
-            self.changed_in_part(key, part);
+    /// Writes `bytes` at `offset` into the live string under `key`, or into an empty one if the key
+    /// holds nothing, with zeros in any gap.
+    pub fn patch(&mut self, key: Key<'_>, offset: usize, bytes: &[u8]) {
+        let old = self.look(key).map(|entry| entry.expires);
+        let (expires, version) = (old.flatten(), self.version);
+        self.tables
+            .open
+            .patch(key.hash, &Patch { key: key.bytes, offset, bytes, expires, version });
+        if old.is_some() {
+            self.changed_in_part(key, offset..offset + bytes.len());
         } else {
             self.changed_as_stored(key);
         }

@@ -62,6 +62,14 @@ impl Stored {
     pub fn value(&self) -> &Long {
         &self.value
     }
+
+    /// Has the value changed in place, unless anybody else holds it. Returns whether it was.
+    pub fn change(&mut self, change: impl FnOnce(&mut [u8])) -> bool {
+        let mut taken = std::mem::take(&mut self.value.bytes).try_into_mut();
+        let is_changed = taken.as_deref_mut().map(change).is_ok();
+        self.value.bytes = taken.map_or_else(|shared| shared, Bytes::from);
+        is_changed
+    }
 }
 
 impl From<Long> for Stored {

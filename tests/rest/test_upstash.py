@@ -21,7 +21,7 @@ def redis(rest, monkeypatch):
 
 
 def test_the_readme_on_pypi(redis, capsys):
-    """All of it but the example of bit fields and the three of streams."""
+    """All of it but the three examples of streams."""
     unknown = []
     readme = importlib.metadata.metadata("upstash-redis").get_payload()
     for example in (text for language, text in blocks(readme) if language == "python"):
@@ -32,7 +32,7 @@ def test_the_readme_on_pypi(redis, capsys):
                 asyncio.run(function())
         except UpstashError as error:
             unknown.append(re.search(r"unknown command '(\w+)'", str(error))[1])
-    assert unknown == ["BITFIELD", "XADD", "XADD", "XLEN"]
+    assert unknown == ["XADD", "XADD", "XLEN"]
     assert capsys.readouterr().out.splitlines() == ["b"] + ["[True, 2, '2']"] * 3
 
 

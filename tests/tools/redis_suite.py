@@ -34,7 +34,7 @@ VERSION = "7.0.15"
 UNITS = (
     *("type/string", "type/incr", "keyspace", "expire", "scan", "multi", "protocol", "quit"),
     *("other", "info-command", "introspection", "introspection-2", "pause", "slowlog"),
-    *("latency-monitor", "lazyfree", "querybuf", "scripting"),
+    *("latency-monitor", "lazyfree", "querybuf", "scripting", "bitops", "bitfield"),
     *("type/hash", "type/list", "type/list-2", "type/list-3", "type/set", "type/zset", "sort"),
 )
 # The patterns of SORT reach the keys of one slot, which in this database are all.

@@ -132,6 +132,7 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         }
         Group::Generic => Some("@keyspace"),
         Group::String => Some("@string"),
+        Group::Bitmap => Some("@bitmap"),
         Group::Hash => Some("@hash"),
         Group::List => Some("@list"),
         Group::Set => Some("@set"),

@@ -6,7 +6,6 @@ const OTHER_TYPE: &str = "Values are strings, hashes, lists, sets and sorted set
 /// The commands of Redis 7.0 that there are not, by the group that Redis has them in, and what a
 /// client that calls one is told beside.
 pub(super) const MISSING: &[(&str, &str, &str)] = &[
-    ("bitmap", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit", OTHER_TYPE),
     ("generic", "dump migrate restore", "See the commands that there are: COMMAND LIST"),
     (
         "geo",

@@ -10,6 +10,7 @@ pub mod registry;
 pub mod spec;
 
 mod bad_argument;
+mod bits;
 mod collections;
 pub(crate) mod combine;
 mod containers;

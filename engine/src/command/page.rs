@@ -9,6 +9,7 @@ use super::spec::{Command, Flags, Group, Place};
 
 /// What is told of a command beside what its row says.
 const NOTES: &[(&str, &str)] = &[
+    ("setbit", "Below bit 2^29. A string that grows is copied: set its last bit first."),
     ("client|getredir", "Always -1."),
     (
         "client|kill",
@@ -130,6 +131,7 @@ pub fn page() -> String {
     let mut text = HEAD.to_owned();
     let groups = [
         ("Strings", Group::String),
+        ("Bits of strings", Group::Bitmap),
         ("Hashes", Group::Hash),
         ("Lists", Group::List),
         ("Sets", Group::Set),

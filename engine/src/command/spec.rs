@@ -216,6 +216,8 @@ pub enum Group {
     Generic,
     /// Strings.
     String,
+    /// The bits of strings.
+    Bitmap,
     /// Hashes.
     Hash,
     /// Lists.
@@ -244,6 +246,7 @@ impl Group {
         match self {
             Self::Generic => "generic",
             Self::String => "string",
+            Self::Bitmap => "bitmap",
             Self::Hash => "hash",
             Self::List => "list",
             Self::Set => "set",
@@ -318,6 +321,7 @@ impl Command {
         matches!(self.group, Group::Hash | Group::List | Group::Set | Group::SortedSet)
             || self.sorts()
             || self.name.starts_with("gather.")
+            || self.group == Group::Bitmap
     }
 
     /// Whether it is SORT or its sibling, which belong to several types.

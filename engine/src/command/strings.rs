@@ -252,13 +252,8 @@ pub(super) fn write_at(
     let start = offset.unwrap_or(old_bytes);
     let end = start.checked_add(patch.len()).filter(|end| *end <= bytes_max);
     let end = end.ok_or(BadArgument::TooLong)?;
-    let expires = old.and_then(|entry| entry.expires);
-    let mut value = Vec::with_capacity(end.max(old_bytes));
-    value.extend_from_slice(old.map_or(&b""[..], |entry| entry.value));
-    value.resize(end.max(old_bytes), 0);
-    value[start..end].copy_from_slice(patch);
-    keyspace.put_part(key, &value, start..end, expires);
-    Ok(value.len() as i64)
+    keyspace.patch(key, start, patch);
+    Ok(end.max(old_bytes) as i64)
 }
 
 /// The bytes from `start` to `end`, both included, negative ones counted from the end.

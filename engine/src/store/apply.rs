@@ -83,7 +83,7 @@ fn apply_patch(
     hasher: KeyHasher,
     patch: &Patch<'_>,
 ) -> Result<(), record::NotARecord> {
-    let Patch { key, offset, bytes, expires, version } = *patch;
+    let Patch { key, bytes, expires, version, .. } = *patch;
     let hash = hasher.hash(key);
     if bytes.is_empty() {
         return table
@@ -91,11 +91,8 @@ fn apply_patch(
             .then_some(())
             .ok_or(record::NotARecord);
     }
-    let string = table.get(hash, key).filter(|entry| !entry.is_collection);
-    let mut value = string.ok_or(record::NotARecord)?.value.to_vec();
-    value.resize(value.len().max(offset + bytes.len()), 0);
-    value[offset..offset + bytes.len()].copy_from_slice(bytes);
-    table.put_value(hash, key, &value, expires, version);
+    table.get(hash, key).filter(|entry| !entry.is_collection).ok_or(record::NotARecord)?;
+    table.patch(hash, patch);
     Ok(())
 }
 
@@ -111,19 +108,28 @@ mod tests {
 
     fn change(keyspace: &mut Keyspace<'_>, key: Key<'_>, what: u8, size: usize, expires: bool) {
         let expires = expires.then_some(UnixMillis(size as u64 + 9_000_000));
-        let old = keyspace.get(key).map_or_else(Vec::new, |entry| entry.value.to_vec());
+        let old_bytes = keyspace.get(key).map_or(0, |entry| entry.value.len());
         match what {
             0 => keyspace.put_meta(key, &vec![what; size], b"meta", expires),
             1 => drop(keyspace.remove(key)),
             2 => drop(keyspace.set_expires(key, expires)),
             3 if size == 7 => keyspace.clear_and_keep(),
-            _ => {
-                let (start, mut value) = (size.min(old.len() + 40), old);
-                value.resize(value.len().max(start + 5), 0);
-                value[start..start + 5].fill(what);
-                keyspace.put_part(key, &value, start..start + 5, expires);
-            }
+            _ => keyspace.patch(key, size.min(old_bytes + 40), &[what; 5]),
         }
+    }
+
+    #[test]
+    fn a_long_string_is_patched_in_place_unless_a_reply_holds_it() {
+        let (mut tables, hasher) = (Tables::new(), KeyHasher::new(ClusterId(7)));
+        let mut keyspace = Keyspace::new(&mut tables, hasher, UnixMillis(0), Version::ZERO, None);
+        let key = keyspace.key(b"k");
+        keyspace.patch(key, HELD_BYTES_MIN, b"end");
+        let place = keyspace.held(key).unwrap().as_ptr();
+        keyspace.patch(key, 0, b"a");
+        let told = keyspace.held(key).unwrap().clone();
+        keyspace.patch(key, 1, b"b");
+        assert_eq!((told.as_ptr(), &told[..2]), (place, &b"a\0"[..]));
+        assert_eq!(&keyspace.held(key).unwrap()[..2], b"ab");
     }
 
     proptest! {

@@ -232,14 +232,30 @@ impl Handle {
             self.meta_mut().copy_from_slice(meta);
         }
         if !shape.is_held() {
-            // SAFETY: the value lies within the allocation, which is initialized, and `self` owns.
-            unsafe {
-                slice::from_raw_parts_mut(self.start().add(shape.value_at()), shape.value_bytes)
-            }
-            .copy_from_slice(value.bytes());
+            // SAFETY: the shape says so.
+            unsafe { self.value_mut(shape) }.copy_from_slice(value.bytes());
         } else if let Some(held) = self.held_mut() {
             *held = value.hold();
         }
+    }
+
+    /// Has its string changed in place, unless others hold that. Returns whether it was.
+    pub(super) fn change_string(&mut self, change: impl FnOnce(&mut [u8])) -> bool {
+        if let Some(held) = self.held_mut() {
+            return if let Held::String(stored) = held { stored.change(change) } else { false };
+        }
+        // SAFETY: it is not held.
+        change(unsafe { self.value_mut(self.shape()) });
+        true
+    }
+
+    /// # Safety
+    ///
+    /// `shape` is that of this entry, and says that the value is not held.
+    #[inline]
+    unsafe fn value_mut(&mut self, shape: Shape) -> &mut [u8] {
+        // SAFETY: the value lies within the allocation, which is initialized, and `self` owns.
+        unsafe { slice::from_raw_parts_mut(self.start().add(shape.value_at()), shape.value_bytes) }
     }
 
     /// Goes to another place if there are few others around it. Returns the bytes moved.

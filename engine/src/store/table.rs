@@ -16,6 +16,8 @@ use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::held::Held;
 use super::part::{ENTRIES_MAX, Part, Vacant};
+use super::record::Patch;
+use super::shape::HELD_BYTES_MIN;
 use crate::long::Long;
 use expiry::Round;
 
@@ -110,8 +112,6 @@ impl SlotTable {
 
     /// The value of the entry under `key`, if that holds it by reference: if it has
     /// [`HELD_BYTES_MIN`] or more.
-    ///
-    /// [`HELD_BYTES_MIN`]: super::HELD_BYTES_MIN
     pub fn held(&self, hash: u64, key: &[u8]) -> Option<&Long> {
         self.parts.part(hash).handle(hash, key)?.held()?.string()
     }
@@ -135,6 +135,29 @@ impl SlotTable {
     ) -> bool {
         let value = Value::Copy(value);
         self.write(hash, key, Content { expires, version, meta: Meta::Keep, value })
+    }
+
+    /// Changes a part of a string, or of an empty one if the key holds nothing. The rest is copied
+    /// only if it grows, or a reply still holds it.
+    pub fn patch(&mut self, hash: u64, patch: &Patch<'_>) {
+        let Patch { key, offset, bytes, expires, version } = *patch;
+        let part = offset..offset + bytes.len();
+        if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
+            && handle.entry().expires == expires
+            && part.end <= handle.entry().value.len()
+            && handle.change_string(|string| string[part.clone()].copy_from_slice(bytes))
+        {
+            return handle.restamp(expires, version);
+        }
+        let old = self.get(hash, key).map_or(&b""[..], |entry| entry.value);
+        let mut string = vec![0; old.len().max(part.end)];
+        string[..old.len()].copy_from_slice(old);
+        string[part].copy_from_slice(bytes);
+        let value = match string.len() {
+            ..HELD_BYTES_MIN => Value::Copy(&string),
+            _ => Value::Share(Bytes::from(string).into()),
+        };
+        self.write(hash, key, Content { expires, version, meta: Meta::Keep, value });
     }
 
     /// Changes only when an entry ends, and its version. Returns whether there is one.

@@ -2,6 +2,7 @@
 //! same, in both versions of the protocol. Fails if there is no redis-server: the texts and odd
 //! cases of Redis are the contract, and nothing else can tell whether it is kept.
 
+mod bits;
 mod collections;
 mod draw;
 mod grammar;

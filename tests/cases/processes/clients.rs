@@ -9,6 +9,8 @@ use crate::harness::process::run_well;
 use crate::harness::tools::{python, redis as tool, script};
 use crate::harness::{Client, Cluster, Node, Reply, until};
 
+const BENCHMARK_TESTS: &str = "ping,set,get,incr,lpush,rpop,sadd,hset,spop,zadd,zpopmin,mset";
+
 /// Requests of one round of redis-benchmark. MSET takes ten keys each, and meets nearly every slot.
 const BENCHMARK_REQUESTS: &str = "15000";
 
@@ -113,13 +115,13 @@ fn redis_benchmark_meets_no_error() {
     let cluster = Cluster::start("redis-benchmark", 3, &[]);
     for pipeline in ["1", "16"] {
         let mut command = tool("redis-benchmark", cluster.nodes[1].client);
-        command.args(["-t", "ping,set,get,incr,mset", "-P", pipeline, "-n", BENCHMARK_REQUESTS]);
+        command.args(["-t", BENCHMARK_TESTS, "-P", pipeline, "-n", BENCHMARK_REQUESTS]);
         // -r spreads the keys over all slots, and so over all nodes. An error reply ends it
         // with a failure.
         let said = run_well(command.args(["-r", "100000", "--csv"]));
         assert!(!said.to_lowercase().contains("error"), "{said}");
         let tests = said.lines().filter(|line| line.starts_with('"')).count();
-        assert!(tests >= 6, "ping twice, set, get, incr, mset and the head: {said}");
+        assert!(tests >= 14, "each of them, ping twice, and the head: {said}");
     }
 }
 

@@ -9,16 +9,16 @@ use crate::resp::{Args, Reply};
 pub(in crate::command) type Outcome = Result<(), BadArgument>;
 
 /// One command whose first argument is a key.
-pub(super) struct Call<'a, 'k, 'r> {
-    pub(super) args: &'a Args<'a>,
-    pub(super) key: Key<'a>,
-    pub(super) keyspace: &'a mut Keyspace<'k>,
-    pub(super) reply: &'a mut Reply<'r>,
+pub(in crate::command) struct Call<'a, 'k, 'r> {
+    pub(in crate::command) args: &'a Args<'a>,
+    pub(in crate::command) key: Key<'a>,
+    pub(in crate::command) keyspace: &'a mut Keyspace<'k>,
+    pub(in crate::command) reply: &'a mut Reply<'r>,
 }
 
 /// Has `handler` reply, or replies its error in place of what it has begun.
 #[inline]
-pub(super) fn answer(
+pub(in crate::command) fn answer(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
@@ -35,8 +35,9 @@ pub(super) fn answer(
 macro_rules! slot {
     ($handler:path $(, $given:expr)*) => {
         $crate::command::spec::Place::Slot(|args, keyspace, reply| {
-            super::call::answer(args, keyspace, reply, |call| $handler(call $(, $given)*));
+            use $crate::command::collections::call::answer;
+            answer(args, keyspace, reply, |call| $handler(call $(, $given)*));
         })
     };
 }
-pub(super) use slot;
+pub(in crate::command) use slot;

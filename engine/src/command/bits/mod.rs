@@ -1,0 +1,88 @@
+//! Strings as rows of bits, the highest of each byte first.
+
+mod field;
+mod fields;
+mod search;
+
+use super::bad_argument::{BadArgument, integer};
+use super::collections::arguments::one_of;
+use super::collections::call::{Call, Outcome, slot};
+use super::key_at;
+use super::row::commands;
+use super::spec::Command;
+use field::Field;
+use fields::{bitfield, string_of, write};
+use search::{bitcount, bitpos};
+
+pub(super) const ROWS: &[Command] = commands! {
+    "getbit" 3 [READONLY FAST] (1 1 1) Bitmap "2.2.0" slot!(getbit),
+        "Get one bit of a string";
+    "setbit" 4 [WRITE DENYOOM] (1 1 1) Bitmap "2.2.0" slot!(setbit),
+        "Set or clear one bit of a string";
+    "bitcount" -2 [READONLY] (1 1 1) Bitmap "2.6.0" slot!(bitcount),
+        "Count the bits that are set";
+    "bitpos" -3 [READONLY] (1 1 1) Bitmap "2.8.7" slot!(bitpos),
+        "Find the first bit that is set, or clear";
+    "bitfield" -2 [WRITE DENYOOM] (1 1 1) Bitmap "3.2.0" slot!(bitfield, true),
+        "Read and change integers of any width within a string";
+    "bitfield_ro" -2 [READONLY FAST] (1 1 1) Bitmap "6.0.0" slot!(bitfield, false),
+        "Read integers of any width within a string";
+    "bitop" -4 [WRITE DENYOOM] (2 -1 1) Bitmap "2.6.0" slot!(bitop),
+        "Combine strings bit by bit into another";
+};
+
+fn getbit(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let field = Field::bit(call.args.get(2), call.keyspace.value_bytes_max())?;
+    let bit = field.read(string_of(call)?);
+    call.reply.integer(bit);
+    Ok(())
+}
+
+fn setbit(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let field = Field::bit(call.args.get(2), call.keyspace.value_bytes_max())?;
+    let Ok(bit @ (0 | 1)) = integer(call.args.get(3)) else { return Err(BadArgument::Bit) };
+    let old = field.read(string_of(call)?);
+    call.reply.integer(old);
+    write(call, field, bit)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operator {
+    And,
+    Or,
+    Xor,
+    Not,
+}
+
+/// `AND | OR | XOR | NOT destination source [source ...]`. Short sources go on with zeros.
+fn bitop(call: &mut Call<'_, '_, '_>) -> Outcome {
+    use Operator::{And, Not, Or, Xor};
+    let Call { args, keyspace, reply, .. } = call;
+    let operator = one_of(args.get(1), [("and", And), ("or", Or), ("xor", Xor), ("not", Not)])?;
+    if operator == Not && args.len() > 4 {
+        return Err(BadArgument::NotOfSeveral);
+    }
+    let mut result = Vec::new();
+    for (index, source) in args.iter().skip(3).enumerate() {
+        let source = keyspace.string(keyspace.key(source))?.map_or(&b""[..], |entry| entry.value);
+        result.resize(result.len().max(source.len()), 0);
+        let pairs = result.iter_mut().zip(source);
+        match operator {
+            And if index > 0 => {
+                pairs.for_each(|(to, byte)| *to &= byte);
+                result[source.len()..].fill(0);
+            }
+            And | Or => pairs.for_each(|(to, byte)| *to |= byte),
+            Xor => pairs.for_each(|(to, byte)| *to ^= byte),
+            Not => pairs.for_each(|(to, byte)| *to = !byte),
+        }
+    }
+    let destination = key_at(args, keyspace, 2);
+    if result.is_empty() {
+        keyspace.remove(destination);
+    } else {
+        keyspace.put(destination, &result, None);
+    }
+    reply.count(result.len());
+    Ok(())
+}
