@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::element::{Element, Run};
 use crate::store::hash::KeyHasher;
+use crate::store::prefetch::prefetch;
 
 /// Elements of a page at most: a search reads half of them.
 const ELEMENTS_MAX: usize = if cfg!(test) { 4 } else { 32 };
@@ -52,6 +53,12 @@ impl Page {
     #[inline]
     pub(super) fn run(&self) -> Run<'_> {
         Run(&self.packed)
+    }
+
+    /// Asks the processor for all of it: a search would wait for one line after the other.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        self.packed.iter().take(BYTES_MAX).step_by(64).for_each(prefetch);
     }
 
     #[inline]

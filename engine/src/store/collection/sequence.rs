@@ -79,6 +79,7 @@ impl Sequence {
         let block = later.partition_point(|block| begins_before(&block.pages[0]));
         let pages = &self.blocks[block].pages;
         let page = pages[1..].partition_point(begins_before);
+        pages[page].prefetch();
         let (offset, there) = pages[page].run().seek(|element| !is_before(element));
         (Spot { block, page, offset }, there)
     }
