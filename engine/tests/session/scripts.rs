@@ -80,6 +80,17 @@ fn a_pipeline_of_endless_scripts_lets_each_turn_end() {
 }
 
 #[test]
+fn the_time_is_looked_at_before_each_command_that_may_take_long() {
+    let mut node = Node::new(None);
+    // Without a clock these are ten looks.
+    node.shard.set_script_time(ScriptTime { max: Duration::from_millis(1), clock: None });
+    let round = "redis.call('sunion', KEYS[1]) redis.call('incr', KEYS[2])";
+    let said = node.told(&format!("EVAL \"while 1 do {round} end\" 2 {{n}}s n\nINCRBY n 0\n")).0;
+    let rounds: u32 = said.rsplit(':').next().unwrap().trim().parse().unwrap();
+    assert!(said.contains("ran longer than 1 ms") && rounds <= 10, "{said}");
+}
+
+#[test]
 fn without_time_no_script_is_even_compiled() {
     let mut node = Node::new(None);
     node.shard.set_script_time(ScriptTime { max: Duration::ZERO, clock: None });

@@ -8,7 +8,7 @@ use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
 use super::timer::Timer;
 use crate::command::bad_argument::BadArgument;
 use crate::command::in_slot::{self, WRITTEN_BYTES_MAX};
-use crate::command::spec::{Command, Place, Refuse, SessionCommand};
+use crate::command::spec::{Command, Flags, Place, Refuse, SessionCommand};
 use crate::command::{databases, missing, registry};
 use crate::keyspace::Keyspace;
 use crate::measures::scripts::ScriptGauges;
@@ -135,8 +135,8 @@ impl Reach<'_, '_> {
         use SessionCommand as C;
         let command = registry::resolve(args).map_err(|refuse| refused(&refuse, args.get(0)))?;
         match (command.place, args.len()) {
-            // Each may take long, so that the next look at the time would be late.
-            (Place::Sweep(_), _) if self.timer.is_up() => return Err(KILLED.into()),
+            // The next look at the time would be late.
+            _ if may_take_long(command) && self.timer.is_up() => return Err(KILLED.into()),
             (Place::Slot(_) | Place::Split(..) | Place::Across(_) | Place::Sweep(_), _) => {
                 self.check_keys(command, args)?;
                 if command.is_write() {
@@ -215,4 +215,10 @@ fn refused(refuse: &Refuse, name: &[u8]) -> String {
         (_, "") => UNKNOWN.to_owned(),
         (_, instead) => format!("{UNKNOWN}: '{}'. {instead}.", name.escape_ascii()),
     }
+}
+
+fn may_take_long(command: &Command) -> bool {
+    matches!(command.place, Place::Sweep(_))
+        || !command.flags.contains(Flags::FAST)
+            && (command.is_on_collections() || matches!(command.name, "copy" | "rename"))
 }
