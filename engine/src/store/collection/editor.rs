@@ -86,10 +86,15 @@ impl<'a> Editor<'a> {
 
     /// Takes the elements of these indices out, as far as there are any.
     pub fn cut(&mut self, indices: Range<usize>) {
-        if self.read().kind() == Kind::List {
+        let kind = self.read().kind();
+        if kind == Kind::List {
             let count = indices.end.min(self.read().len()).saturating_sub(indices.start);
             self.resize(Operation::Cut { index: indices.start, count });
             return;
+        }
+        if indices.start == 0 && indices.end >= self.read().len() {
+            let all = std::mem::replace(self.collection, OwnedCollection::new(kind));
+            return all.read().iter().for_each(|gone| self.note(Operation::Remove(gone.name)));
         }
         // By their names: a copy may keep them in another order.
         let mut names = Vec::new();
