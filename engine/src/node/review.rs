@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use piccolo_gossip::{Member, Report, State};
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::time::Moment;
 
 use super::{Keeps, Node, NodeAction, QUIET, QUIET_MAX};
@@ -167,7 +168,10 @@ impl Node {
         let rooms = others().filter_map(|(id, report)| room_of_shard(report, shards(id)?));
         let least_room = rooms.min();
         let (features, bonds) = (self.gossip.features(), Bonds::default());
-        Members { nodes, peers, gone, over, full, least_room, majority, features, bonds, roll }
+        let is_old =
+            |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
+        let old = self.gossip.members().filter(is_old).map(|member| member.id).collect();
+        Members { nodes, peers, gone, over, full, least_room, majority, features, old, bonds, roll }
     }
 }
 

@@ -179,6 +179,23 @@ pub fn take_next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Database, Record<'a
     Ok(Some((database, record)))
 }
 
+/// Where records can be parted so that those in front have so many bytes at most, or are only one.
+/// `None` if that holds for all of them.
+pub fn parting(records: &[u8], bytes_max: usize) -> Option<usize> {
+    let (mut rest, mut start) = (records, 0);
+    if records.len() <= bytes_max {
+        return None;
+    }
+    loop {
+        take_next(&mut rest).ok()??;
+        let end = records.len() - rest.len();
+        if start > 0 && end > bytes_max {
+            return Some(start);
+        }
+        start = end;
+    }
+}
+
 /// The key of the first record, for who fetches ahead.
 #[inline]
 pub fn first_key(mut bytes: &[u8]) -> Option<&[u8]> {

@@ -102,6 +102,23 @@ fn a_released_node_that_joins_gets_no_slot_with_collections() {
     compare(&mut cluster.nodes[3].connect(), &models);
 }
 
+#[test]
+#[ignore = "the long set builds the released node"]
+fn collections_pass_a_released_node_by_when_their_holder_stops() {
+    let flags = ["--replicas", "1"];
+    let mut cluster = Cluster::start("upgrade-passed", 2, &flags);
+    let models = written(&mut cluster.nodes[0].connect(), &SIZES);
+    let late = Node::new("c", &cluster.folder).program(&released());
+    cluster.nodes.push(late.flags(["--join", &cluster.seeds()]));
+    cluster.nodes[2].start();
+    until(READ_BACK_LIMIT, "it leads a slot", || {
+        let leads = cluster.nodes[0].admin.leaders()?.iter().any(|leader| leader == "c");
+        leads.then_some(()).ok_or("none".to_owned())
+    });
+    cluster.nodes[0].stop();
+    compare(&mut cluster.nodes[1].connect(), &models);
+}
+
 fn released() -> PathBuf {
     env::var_os("PICCOLO_RELEASED").expect("the released node").into()
 }

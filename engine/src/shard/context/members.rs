@@ -65,6 +65,8 @@ pub struct Members {
     pub majority: bool,
     /// What every live member can do: see [`features`](piccolo_schema::features).
     pub features: u64,
+    /// Live members whose version knows no collections, and perhaps no databases.
+    pub old: BTreeSet<NodeId>,
     /// What this node and each of the others hold of each other.
     pub bonds: Bonds,
     /// Who has to say what it holds before a slot without a leader goes on.

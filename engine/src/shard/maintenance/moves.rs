@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use piccolo_ring::group::{ANY_RING, Cursor, Presence, Step};
 use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::limits::FRAME_BYTES_AIM;
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Moment;
 
@@ -16,7 +17,7 @@ use super::repeats::REPEAT;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
-use crate::store::Tables;
+use crate::store::record;
 
 /// Slots that a turn looks at, whether they should move, at most: some tenths of a millisecond.
 const LOOKS_MAX: usize = 256;
@@ -166,14 +167,10 @@ impl Moves {
     /// Whether a step needs a node that cannot be reached now, or comes too early.
     fn is_blocked(&self, slots: &Slots, around: &Around, slot: Slot, step: Step) -> bool {
         match step {
-            Step::Learn(_) | Step::Resync(_) | Step::Promote(_) | Step::Transfer(_)
-                if is_too_new(&slots.seats[slots.place(slot)].table, &around.context) =>
-            {
-                true
-            }
             Step::Transfer(to) if self.queue.is_gift_of(slot, to) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 around.presence(node) == Presence::Away
+                    || slots.is_too_new_for(&around.context, slot, node)
             }
             Step::Settled | Step::Wait | Step::Remove(_) => false,
         }
@@ -284,8 +281,14 @@ impl Moves {
         );
         self.bytes_left = self.bytes_left.saturating_sub(records.len() + 64);
         around.context.counters.snapshot_bytes += records.len() as u64;
-        let records = Records::from(records);
-        slots.with_group(around, place, |group, _, out| group.send_piece(node, records, next, out));
+        let mut records = Records::from(records);
+        slots.with_group(around, place, |group, _, out| {
+            // One key may have long values in several databases, and a cursor cannot part them.
+            while let Some(bytes) = record::parting(&records, FRAME_BYTES_AIM) {
+                group.send_piece(node, records.split_to(bytes), Some(cursor), out);
+            }
+            group.send_piece(node, records, next, out);
+        });
         next
     }
 
@@ -310,17 +313,11 @@ impl Moves {
     }
 }
 
-/// Whether a slot holds what some member does not know, and would lose.
-fn is_too_new(tables: &Tables, Context { members, hasher, .. }: &Context) -> bool {
-    !members.have_databases() && tables.next_from(1).is_some()
-        || !members.have_collections() && tables.has_collections(hasher)
-}
-
 /// Whether keys could be lost while a slot led here waits to move: it has fewer copies than
 /// there are nodes for, or this node goes and takes along what it still holds.
 fn is_urgent(slots: &Slots, around: &Around, slot: Slot) -> bool {
     let is_here = |node| around.presence(node) == Presence::Here;
     let group = slots.group(slot);
     let copies = group.map_or(0, |group| group.copies(&is_here));
-    around.context.wish.leaving || copies < around.context.wish.placement.owners(slot).len()
+    around.context.wish.leaving || copies < slots.owners(&around.context, slot).len()
 }

@@ -14,6 +14,7 @@ pub(crate) mod eviction;
 mod history;
 mod logging;
 pub(crate) mod marks;
+mod owners;
 pub(crate) mod plain;
 mod prefetch;
 mod replicas;

@@ -114,11 +114,7 @@ impl Slots {
     pub(crate) fn step_of(&self, around: &Around, slot: Slot) -> Option<Step> {
         let seat = &self.seats[self.place(slot)];
         let group = seat.group.as_ref().filter(|group| group.is_leader())?;
-        Some(
-            group.next_step(around.context.wish.placement.owners(slot), &|node| {
-                around.presence(node)
-            }),
-        )
+        Some(group.next_step(&self.owners(&around.context, slot), &|node| around.presence(node)))
     }
 
     /// Has every slot looked at anew: where they should be has changed.

@@ -2,4 +2,5 @@
 
 mod memory;
 pub(crate) mod models;
+mod namesakes;
 mod troubles;

@@ -1,0 +1,19 @@
+//! One key in several databases, which a snapshot meets at one hash.
+
+use crate::harness::{Cluster, Reply};
+
+#[test]
+fn namesakes_that_are_longer_than_a_frame_together_are_moved() {
+    let mut cluster = Cluster::start("namesakes", 1, &[]);
+    let (mut client, long) = (cluster.nodes[0].connect(), "x".repeat(34 << 20));
+    assert_eq!(client.call(&["RPUSH", "k", &long]), Reply::Integer(1));
+    assert_eq!(client.call(&["MOVE", "k", "1"]), Reply::Integer(1));
+    assert_eq!(client.call(&["SET", "k", &long]), Reply::ok());
+    cluster.add(&[]);
+    cluster.settle();
+    cluster.nodes[0].stop();
+    let mut client = cluster.nodes[1].connect();
+    assert_eq!(client.call(&["STRLEN", "k"]), Reply::Integer(34 << 20));
+    assert_eq!(client.call(&["SELECT", "1"]), Reply::ok());
+    assert_eq!(client.call(&["LPOS", "k", &long]), Reply::Integer(0));
+}
