@@ -266,6 +266,6 @@ struct Edit {
 }
 
 struct Collection {
-  kind @0 :UInt8;              # 1 hash, 2 list, 3 set, 4 sorted set
+  kind @0 :UInt8;              # 1 hash, 2 list, 3 set, 4 sorted set, 5 stream
   expiresAtMs @1 :UInt64;      # Unix time; 0: never
 }

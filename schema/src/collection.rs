@@ -24,11 +24,16 @@ pub enum Kind {
     Set = 3,
     /// Members in the order of their scores.
     SortedSet = 4,
+    /// Entries in the order of their ids, and who has read them.
+    Stream = 5,
 }
 
 impl Kind {
     /// Each of them.
-    pub const ALL: [Self; 4] = [Self::Hash, Self::List, Self::Set, Self::SortedSet];
+    pub const ALL: [Self; 5] = [Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream];
+
+    /// Those that are nothing but their elements. Only they have a [`Walk`] and [`Piece`]s.
+    pub const PLAIN: [Self; 4] = [Self::Hash, Self::List, Self::Set, Self::SortedSet];
 
     /// The one of this number.
     #[inline]
@@ -36,16 +41,16 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 
-    /// The one of this [name](Self::name).
-    pub fn of_name(name: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name().as_bytes() == name)
+    /// The [plain](Self::PLAIN) one of this [name](Self::name).
+    pub fn plain_named(name: &[u8]) -> Option<Self> {
+        Self::PLAIN.into_iter().find(|kind| kind.name().as_bytes() == name)
     }
 
     /// Strings that make an element: a field has its value behind it, a sorted member its score.
     pub fn width(self) -> usize {
         match self {
             Self::List | Self::Set => 1,
-            Self::Hash | Self::SortedSet => 2,
+            Self::Hash | Self::SortedSet | Self::Stream => 2,
         }
     }
 
@@ -56,6 +61,7 @@ impl Kind {
             Self::List => "list",
             Self::Set => "set",
             Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 }

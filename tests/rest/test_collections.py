@@ -1,4 +1,4 @@
-"""Keys that hold a hash, a list, a set or a sorted set."""
+"""Keys that hold a hash, a list, a set, a sorted set or a stream."""
 
 import http.client
 import json
@@ -143,3 +143,16 @@ def test_an_export_breaks_off_at_an_element_that_is_too_long(rest, node):
     fill(node.connect(), "list", "k", [bytes(17 * MIB)])
     with pytest.raises((http.client.IncompleteRead, http.client.RemoteDisconnected)):
         rest.ask("GET", "/v1/bulk")
+
+
+def test_a_stream_is_watched_and_is_said_to_be_left_out_of_an_export(rest, node):
+    redis = node.connect()
+    with watching(rest) as events:
+        redis.call("XADD", "k", "*", "f", "v")
+        assert next(events).data["type"] == "stream"
+    problem = rest.get("k").json
+    assert problem["status"] == 409 and "stream" in problem["detail"]
+    export = rest.ask("GET", "/v1/bulk").body
+    assert json.loads(export) == {"key": "k", "type": "stream", "left_out": True}
+    assert rest.ask("POST", "/v1/bulk", export).json == {"imported": 0, "kept": 0, "left_out": 1}
+    assert redis.call("XLEN", "k") == b"1"

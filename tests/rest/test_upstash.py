@@ -21,19 +21,18 @@ def redis(rest, monkeypatch):
 
 
 def test_the_readme_on_pypi(redis, capsys):
-    """All of it but the three examples of streams."""
-    unknown = []
     readme = importlib.metadata.metadata("upstash-redis").get_payload()
     for example in (text for language, text in blocks(readme) if language == "python"):
         names = {"redis": redis}
-        try:
-            exec(example, names)
-            for function in filter(inspect.iscoroutinefunction, names.values()):
-                asyncio.run(function())
-        except UpstashError as error:
-            unknown.append(re.search(r"unknown command '(\w+)'", str(error))[1])
-    assert unknown == ["XADD", "XADD", "XLEN"]
-    assert capsys.readouterr().out.splitlines() == ["b"] + ["[True, 2, '2']"] * 3
+        exec(example, names)
+        for function in filter(inspect.iscoroutinefunction, names.values()):
+            asyncio.run(function())
+    first, second = redis.xrange("mystream")
+    assert first[1] == ["field1", "value1", "field2", "value2"]
+    assert second[1] == ["user", "alice", "action", "login"]
+    assert redis.xreadgroup("mygroup", "consumer1", {"mystream": ">"}) == [["mystream", [second]]]
+    told = [f"Added entry: {first[0]}", f"Messages: {[['mystream', [first]]]}", "Stream length: 1"]
+    assert capsys.readouterr().out.splitlines() == ["b", *told] + ["[True, 2, '2']"] * 3
 
 
 def test_the_readme_on_npm(redis, tmp_path):

@@ -31,7 +31,7 @@ impl Model {
     /// Elements that one command of [`Self::fill`] brings.
     pub const LOT: usize = 500;
 
-    /// An empty one.
+    /// An empty one, of a plain kind.
     pub fn new(kind: Kind, tag: &str, digits: usize, seed: u64) -> Self {
         let (key, random) =
             (format!("{{{}:{tag}}}", kind.name()), SeedableRng::seed_from_u64(seed));
@@ -94,6 +94,7 @@ impl Model {
             Kind::List => format!("LRANGE {key} 0 -1"),
             Kind::Set => format!("SMEMBERS {key}"),
             Kind::SortedSet => format!("ZRANGE {key} 0 -1 WITHSCORES"),
+            Kind::Stream => unreachable!("a stream is not plain"),
         }
     }
 
@@ -107,7 +108,7 @@ impl Model {
         match self.kind {
             Kind::Hash | Kind::Set => found.sort_unstable(),
             Kind::SortedSet => wanted.sort_by_key(|(_, score)| *score),
-            Kind::List => {}
+            Kind::List | Kind::Stream => {}
         }
         assert_eq!(found.len(), wanted.len(), "elements of {}", self.key);
         for (index, (name, value)) in wanted.into_iter().enumerate() {
@@ -131,6 +132,7 @@ impl Model {
             Kind::List => "RPUSH",
             Kind::Set => "SADD",
             Kind::SortedSet => "ZADD",
+            Kind::Stream => unreachable!("a stream is not plain"),
         };
         let mut words = vec![verb.to_owned(), self.key.clone()];
         for _ in 0..count {
@@ -143,7 +145,7 @@ impl Model {
             match self.kind {
                 Kind::Hash => words.extend([name, value.to_string()]),
                 Kind::SortedSet => words.extend([value.to_string(), name]),
-                Kind::List | Kind::Set => words.push(name),
+                Kind::List | Kind::Set | Kind::Stream => words.push(name),
             }
         }
         words.join(" ")

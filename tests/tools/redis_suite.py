@@ -24,7 +24,7 @@ from nodes import cluster
 HERE = Path(__file__).resolve().parent
 GUIDE = "".join(
     (HERE.parents[1] / "docs/guide" / page).read_text()
-    for page in ("commands.md", "clients.md", "collections.md", "scripts.md")
+    for page in ("commands.md", "clients.md", "collections.md", "scripts.md", "streams.md")
 )
 UNSUPPORTED = GUIDE.split("## Not supported")[1].split("Nor are there")[0]
 ABSENT = set(re.findall(r"[A-Z][A-Z_-]+", UNSUPPORTED))
@@ -36,6 +36,7 @@ UNITS = (
     *("other", "info-command", "introspection", "introspection-2", "pause", "slowlog"),
     *("latency-monitor", "lazyfree", "querybuf", "scripting", "bitops", "bitfield"),
     *("type/hash", "type/list", "type/list-2", "type/list-3", "type/set", "type/zset", "sort"),
+    *("type/stream", "type/stream-cgroups"),
 )
 # The patterns of SORT reach the keys of one slot, which in this database are all.
 DATABASES = {"sort": "16"}
@@ -47,6 +48,7 @@ REFUSALS = {
     "This node. `maxmemory`, `maxmemory-policy`, `requirepass`": (
         r"CONFIG SET [^']*'(?!(maxmemory|maxmemory-policy|requirepass|slowlog-.*)')"
     ),
+    "`BLOCK` is refused": "BLOCK is not supported",
     "Not inside MULTI": "not allowed inside a transaction",
     "`OFF` is accepted, anything else refused": "CLIENT TRACKING is not supported",
     "Refused: uses are not timed": "idle time not tracked",
@@ -69,6 +71,7 @@ DIFFERENCES = {
     "Elements are packed": "UNLINK can reclaim memory",
     "`BY` and `GET` stay in the slot of the key": "SORT BY <constant> with GET gets ordered",
     "Scores are written in the fewest digits": "ZM?SCORE - (listpack|skiplist)",
+    "`~` trims exactly": "XADD with LIMIT delete entries no more|XTRIM with MAXLEN option basic",
     "`qbuf` is what waits": "query buffer resized correctly",
 }
 

@@ -27,7 +27,8 @@ wrap ::redis::redis_read_reply {args} {
 # A command that would wait is refused at once. Its test would look for seconds whether it waits.
 wrap ::redis::__dispatch__raw__ {id method words} {
     set reply [plain___dispatch__raw__ $id $method $words]
-    if {[regexp -nocase {^b[lrz]m?(pop|move)} $method] && $::redis::deferred($id)} {
+    set waits {^(b[lrz]m?(pop|move)|xread.* block )}
+    if {[regexp -nocase $waits "$method [lrange $words 0 7]"] && $::redis::deferred($id)} {
         set ::redis::readraw($id) 0
         while 1 {plain___dispatch__raw__ $id read {}}
     }

@@ -90,8 +90,8 @@ pub(super) fn refused(answer: Answer) -> Problem {
         Answer::Absent => Problem::no_such_key(),
         Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
         Answer::Refused { detail, .. } if detail.starts_with("WRONGTYPE") => {
-            let detail = "the key holds a hash, list, set or sorted set: POST a command to / or \
-                          /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY], or export it";
+            let detail = "the key holds a hash, list, set, sorted set or stream: POST a command \
+                          to / or /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY]";
             Problem::new(Kind::WrongType, detail)
         }
         Answer::Refused { reason, detail } => {

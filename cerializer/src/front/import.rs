@@ -13,7 +13,7 @@ use super::body::{WHOLE_BYTES_MAX, piece, refused};
 use super::inbound::Inbound;
 use super::service::Service;
 use crate::clock::wall_ms;
-use crate::http::collection::Line;
+use crate::http::collection::{Line, is_left_out};
 use crate::http::envelope::json;
 use crate::http::json::BYTE_ORDER_MARK;
 use crate::http::operation::{Action, Operation};
@@ -44,6 +44,9 @@ struct Counts {
     /// Of those imported.
     #[serde(skip_serializing_if = "Option::is_none")]
     expired: Option<u64>,
+    /// Streams, of which an export has only the keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_out: Option<u64>,
 }
 
 impl Counts {
@@ -109,6 +112,7 @@ impl Import<'_> {
                     self.store(&std::mem::take(&mut operations)).await?;
                     match other {
                         Some(_) if Line::is_meant(line) => self.store_piece(line).await?,
+                        Some(_) if is_left_out(line) => *self.counts.left_out.get_or_insert(0) += 1,
                         blank_or_bad => drop(blank_or_bad.transpose()?),
                     }
                     self.line += 1;

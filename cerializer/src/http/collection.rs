@@ -74,7 +74,7 @@ impl<'a> Line<'a> {
 
     fn of(fields: Fields<'a>, now_ms: u64) -> Result<Self, String> {
         item::check_key(&fields.key.0)?;
-        let kind = Kind::of_name(fields.r#type.as_bytes());
+        let kind = Kind::plain_named(fields.r#type.as_bytes());
         let kind = kind.ok_or("type: write hash, list, set or zset")?;
         let mut strings = Vec::new();
         for (at, element) in fields.elements.0.into_iter().enumerate() {
@@ -114,6 +114,22 @@ pub fn append_line(piece: &Piece<'_>, strings: &[&[u8]], now_ms: u64, to: &mut V
     to.extend_from_slice(b"}\n");
 }
 
+/// Adds the line which says that the stream under `key` is not exported.
+pub fn append_left_out(key: &[u8], to: &mut Vec<u8>) {
+    to.extend_from_slice(br#"{"key":"#);
+    append(&Text::of(key), to);
+    to.extend_from_slice(b",\"type\":\"stream\",\"left_out\":true}\n");
+}
+
+/// Whether `text` is such a line.
+pub fn is_left_out(text: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Sign {
+        left_out: bool,
+    }
+    !json::is_array(text) && json::parse(text, "").is_ok_and(|sign: Sign| sign.left_out)
+}
+
 /// Adds the fields for its type and its end behind others.
 pub fn append_facts(kind: Kind, expires_at_ms: Option<u64>, now_ms: u64, to: &mut Vec<u8>) {
     let end = |at: u64| format!(r#"{},"expires_at_ms":{at}"#, at.saturating_sub(now_ms));
@@ -125,6 +141,7 @@ fn read_element<'a>(kind: Kind, json: &'a str, to: &mut Vec<Cow<'a, [u8]>>) -> O
     match kind {
         Kind::List | Kind::Set => to.push(serde_json::from_str::<Binary<'_>>(json).ok()?.0),
         Kind::Hash => to.extend(serde_json::from_str::<[Binary<'_>; 2]>(json).ok()?.map(|it| it.0)),
+        Kind::Stream => return None,
         Kind::SortedSet => {
             let (member, score): (Binary<'_>, &RawValue) = serde_json::from_str(json).ok()?;
             let score = score.get().trim_matches('"').parse::<f64>().ok();
@@ -140,5 +157,6 @@ fn shape(kind: Kind) -> &'static str {
         Kind::List | Kind::Set => r#"a string or {"base64":"..."}"#,
         Kind::Hash => r#"["field","value"]"#,
         Kind::SortedSet => r#"["member",1.5]"#,
+        Kind::Stream => "none: streams are not imported",
     }
 }

@@ -1,13 +1,18 @@
 //! What is wrong with the arguments of a command, in the words of Redis.
 
+pub(super) mod streams;
+
 use crate::resp::{Reply, number};
 use crate::store::collection::Unfit;
+use streams::BadStream;
 
 /// The client's fault, and nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BadArgument {
     #[error(transparent)]
     Unfit(#[from] Unfit),
+    #[error(transparent)]
+    Stream(Box<BadStream>),
     #[error("ERR syntax error")]
     Syntax,
     #[error("ERR value is not an integer or out of range")]
@@ -120,6 +125,13 @@ pub(super) enum BadArgument {
     ReplyTooLong(usize),
     #[error("ERR the reply is longer than {0} bytes, and nothing was taken: pop fewer at once")]
     PopTooLong(usize),
+}
+
+impl From<BadStream> for BadArgument {
+    #[cold]
+    fn from(bad: BadStream) -> Self {
+        Self::Stream(Box::new(bad))
+    }
 }
 
 impl BadArgument {

@@ -1,14 +1,14 @@
 //! The subcommands of commands that have some, as tables. A name begins with that of its
 //! container and a bar, as in Redis 7. Those with keys are numbered first.
 
-use super::object;
-use super::row::{SUBCOMMANDS, behind, commands};
+use super::row::{behind, commands};
 use super::spec::Command;
 use super::spec::Place::{Session, Slot, Texts};
 use super::spec::SessionCommand::{
     Client, Cluster, Command as CommandDetails, Config, Configure, Help, Latency, Slowlog,
 };
 use super::spec::TextCommand::{Exists, Flush, Kill, Load};
+use super::{object, streams};
 
 /// CLIENT
 pub(super) const CLIENT: &[Command] = commands! {
@@ -151,7 +151,7 @@ pub(super) const LATENCY: &[Command] = commands! {
 
 /// MEMORY
 pub(super) const MEMORY: &[Command] = commands! {
-    numbers from SUBCOMMANDS;
+    numbers from behind(streams::XINFO);
     "memory|help" 2 [LOADING STALE] (0 0 0) Server "4.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "memory|usage" -3 [READONLY] (2 2 1) Server "4.0.0" Slot(object::memory_usage),

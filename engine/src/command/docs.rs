@@ -92,7 +92,12 @@ fn key_specs(command: &Command, reply: &mut Reply<'_>) {
             reply.bulk(b"type");
             reply.bulk(kind.as_bytes());
             reply.bulk(b"spec");
-            reply.map(numbers.len());
+            reply.map(numbers.len() + usize::from(kind == "keyword"));
+            if kind == "keyword" {
+                // No other word is looked for.
+                reply.bulk(b"keyword");
+                reply.bulk(b"STREAMS");
+            }
             for (name, number) in numbers {
                 reply.bulk(name.as_bytes());
                 reply.integer(number);
@@ -113,6 +118,10 @@ fn runs_of_keys(command: &Command) -> Vec<[Search; 2]> {
         Movable::Count(at) => {
             [index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])]
         }
+        Movable::Streams => [
+            ("keyword", vec![("startfrom", if command.is_write() { 4 } else { 1 })]),
+            ("range", vec![("lastkey", -1), ("keystep", 1), ("limit", 2)]),
+        ],
         Movable::Store => [("unknown", Vec::new()), ("unknown", Vec::new())],
     });
     fixed.into_iter().chain(movable).collect()
@@ -137,6 +146,7 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         Group::List => Some("@list"),
         Group::Set => Some("@set"),
         Group::SortedSet => Some("@sortedset"),
+        Group::Stream => Some("@stream"),
         Group::Connection => Some("@connection"),
         Group::Transactions => Some("@transaction"),
         Group::Scripting => Some("@scripting"),
@@ -229,6 +239,12 @@ fn tips_by_name(name: &str) -> &'static [&'static str] {
         | "spop"
         | "srandmember"
         | "sscan"
+        | "xadd"
+        | "xautoclaim"
+        | "xclaim"
+        | "xinfo|consumers"
+        | "xpending"
+        | "xtrim"
         | "zrandmember"
         | "zscan"
         | "pttl"

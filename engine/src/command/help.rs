@@ -143,6 +143,28 @@ const SLOWLOG: &[&str] = &[
     "    Reset the slowlog.",
 ];
 
+const XGROUP: &[&str] = &[
+    "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
+    "    Create a group that reads behind <id>; with MKSTREAM the stream, too.",
+    "CREATECONSUMER <key> <group> <consumer>",
+    "    Add a consumer to the group.",
+    "DELCONSUMER <key> <group> <consumer>",
+    "    Remove the consumer, and forget what it has pending.",
+    "DESTROY <key> <group>",
+    "    Remove the group.",
+    "SETID <key> <group> <id|$> [ENTRIESREAD <count>]",
+    "    Have the group read on behind <id>.",
+];
+
+const XINFO: &[&str] = &[
+    "CONSUMERS <key> <group>",
+    "    List the consumers of the group.",
+    "GROUPS <key>",
+    "    List the groups of the stream.",
+    "STREAM <key> [FULL [COUNT <count>]]",
+    "    Describe the stream.",
+];
+
 /// Answers HELP of the container that `args` begin with.
 pub fn write(args: &Args<'_>, reply: &mut Reply<'_>) {
     let name = String::from_utf8_lossy(args.get(0)).to_uppercase();
@@ -156,6 +178,8 @@ pub fn write(args: &Args<'_>, reply: &mut Reply<'_>) {
         "OBJECT" => OBJECT,
         "SCRIPT" => SCRIPT,
         "SLOWLOG" => SLOWLOG,
+        "XGROUP" => XGROUP,
+        "XINFO" => XINFO,
         _ => &[],
     };
     reply.array(lines.len() + 3);

@@ -25,6 +25,8 @@ pub enum Movable {
     Count(u8),
     /// One follows the last STORE among the options of SORT.
     Store,
+    /// They are the first half of what follows STREAMS, wherever that stands.
+    Streams,
 }
 
 impl KeySpec {
@@ -34,6 +36,8 @@ impl KeySpec {
     pub const ONE_AND_COUNTED: Self = Self::told(1, Movable::Count(2));
     /// As in `SORT a STORE destination`.
     pub const ONE_AND_STORE: Self = Self::told(1, Movable::Store);
+    /// As in `XREAD COUNT 1 STREAMS a b 0 0`.
+    pub const STREAMS: Self = Self::told(2, Movable::Streams);
 
     pub(super) const fn fixed(first: u8, last: i8, step: u8) -> Self {
         Self { first, last, step, movable: None }
@@ -63,13 +67,14 @@ impl KeySpec {
     #[inline]
     pub(super) fn among(self, args: &Args<'_>) -> impl Iterator<Item = usize> + use<> {
         let (first, arguments) = (usize::from(self.first), args.len());
+        let told = self.movable.and_then(|movable| movable.among(args)).unwrap_or_default();
         let behind_last = match usize::try_from(self.last) {
+            Ok(0) if self.movable == Some(Movable::Streams) && !told.is_empty() => 0,
             Ok(0) if self.movable.is_some() => first + 1,
             Ok(0) => 0,
             Ok(last) => arguments.min(last + 1),
             Err(_) => (arguments + 1).saturating_sub(usize::from(self.last.unsigned_abs())),
         };
-        let told = self.movable.and_then(|movable| movable.among(args)).unwrap_or_default();
         let fixed = (first..behind_last).step_by(usize::from(self.step.max(1)));
         fixed.chain(told.start.max(behind_last)..told.end)
     }
@@ -81,6 +86,7 @@ impl Movable {
         match self {
             Self::Count(at) => counted(args, at.into()),
             Self::Store => Some(stored(args)),
+            Self::Streams => streams(args),
         }
     }
 }
@@ -102,6 +108,20 @@ fn stored(args: &Args<'_>) -> Range<usize> {
         at += 1 + usize::from(is(b"store") || is(b"by") || is(b"get"));
     }
     found
+}
+
+fn streams(args: &Args<'_>) -> Option<Range<usize>> {
+    let mut at = 1;
+    while at + 1 < args.len() {
+        let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+        if is(b"streams") {
+            let words = args.len() - at - 1;
+            return words.is_multiple_of(2).then(|| at + 1..at + 1 + words / 2);
+        }
+        // A group or a consumer may be spelt like an option.
+        at += if is(b"group") { 3 } else { 1 };
+    }
+    None
 }
 
 #[cfg(test)]
@@ -133,6 +153,14 @@ mod tests {
             assert_eq!(keys(KeySpec::COUNTED, &format!("zunion {count} a b")), [2]);
             assert_eq!(keys(KeySpec::ONE_AND_COUNTED, &format!("zunionstore d {count} a b")), [1]);
         }
+    }
+
+    #[test]
+    fn half_of_what_follows_streams_are_keys() {
+        let keys = |line| keys(KeySpec::STREAMS, line);
+        assert_eq!(keys("xread count 1 STREAMS a streams 0 0"), [4, 5]);
+        assert_eq!(keys("xreadgroup group streams streams noack streams a >"), [6]);
+        assert_eq!(keys("xread count 1 streams a b 0"), [2]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The commands of Redis that there are not, and what a client that calls one is told.
 
 /// What is told of types of values that there are not.
-const OTHER_TYPE: &str = "Values are strings, hashes, lists, sets and sorted sets here";
+const OTHER_TYPE: &str = "Values are strings, hashes, lists, sets, sorted sets and streams here";
 
 /// The commands of Redis 7.0 that there are not, by the group that Redis has them in, and what a
 /// client that calls one is told beside.
@@ -41,12 +41,6 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
         "sorted-set",
         "bzmpop bzpopmax bzpopmin",
         "No command waits here: ask again and again with ZPOPMIN or ZPOPMAX",
-    ),
-    (
-        "stream",
-        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
-         xrevrange xsetid xtrim",
-        OTHER_TYPE,
     ),
     ("string", "lcs", "See the commands that there are: COMMAND LIST"),
 ];

@@ -29,6 +29,7 @@ mod row;
 pub(crate) mod run;
 pub(crate) mod script;
 mod slot;
+mod streams;
 mod strings;
 pub(crate) mod sweep_options;
 mod table;

@@ -30,6 +30,7 @@ fn encoding_of(collection: Collection<'_>) -> &'static str {
     let are_integers = || collection.iter().all(|member| number::parse_i64(member.name).is_some());
     match (collection.kind(), collection.is_large()) {
         (Kind::Set, false) if are_integers() => "intset",
+        (Kind::Stream, _) => "stream",
         (_, false) => "listpack",
         (Kind::Hash | Kind::Set, true) => "hashtable",
         (Kind::List, true) => "quicklist",

@@ -98,6 +98,11 @@ const NOTES: &[(&str, &str)] = &[
     ("wait", "At once: 1 with three copies, as each write answered is on a majority of them."),
     ("waitaof", "Answers at once with `--sync always`, and is refused without."),
     ("watch", "A key that is not there may be set and deleted again unseen."),
+    ("xadd", "See [streams](streams.md)."),
+    ("xinfo|stream", "`radix-tree-keys` and `radix-tree-nodes` only follow the length."),
+    ("xread", "`BLOCK` is refused."),
+    ("xreadgroup", "`BLOCK` is refused."),
+    ("xtrim", "`~` trims exactly, up to its `LIMIT`."),
     ("zrandmember", REPEATS),
 ];
 
@@ -136,6 +141,7 @@ pub fn page() -> String {
         ("Lists", Group::List),
         ("Sets", Group::Set),
         ("Sorted sets", Group::SortedSet),
+        ("Streams", Group::Stream),
         ("Keys", Group::Generic),
         ("Transactions", Group::Transactions),
         ("Scripts", Group::Scripting),

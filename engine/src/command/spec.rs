@@ -226,6 +226,8 @@ pub enum Group {
     Set,
     /// Sorted sets.
     SortedSet,
+    /// Streams.
+    Stream,
     /// The client's connection.
     Connection,
     /// The node.
@@ -251,6 +253,7 @@ impl Group {
             Self::List => "list",
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
+            Self::Stream => "stream",
             Self::Connection => "connection",
             Self::Server => "server",
             Self::Transactions => "transactions",
@@ -321,7 +324,7 @@ impl Command {
         matches!(self.group, Group::Hash | Group::List | Group::Set | Group::SortedSet)
             || self.sorts()
             || self.name.starts_with("gather.")
-            || self.group == Group::Bitmap
+            || matches!(self.group, Group::Bitmap | Group::Stream)
     }
 
     /// Whether it is SORT or its sibling, which belong to several types.

@@ -13,14 +13,22 @@ use super::spec::SessionCommand::{
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::spec::{Command, Place};
-use super::{bits, containers, counters, expiry, many, native, rename, slot, strings};
+use super::{bits, containers, counters, expiry, many, native, rename, slot, streams, strings};
 
 /// What clients can call.
 pub(super) const CLIENT: &[Command] = &joined::<{ count(TABLES) }>(TABLES);
 
 /// The rows of a type of collection lie beside its handlers.
-const TABLES: &[&[Command]] =
-    &[BASIC, bits::ROWS, hashes::ROWS, lists::ROWS, sets::ROWS, sorted_sets::ROWS, combine::ROWS];
+const TABLES: &[&[Command]] = &[
+    BASIC,
+    bits::ROWS,
+    hashes::ROWS,
+    lists::ROWS,
+    sets::ROWS,
+    sorted_sets::ROWS,
+    combine::ROWS,
+    streams::ROWS,
+];
 
 /// Strings, keys of any type, and what has no keys.
 const BASIC: &[Command] = commands! {

@@ -56,7 +56,7 @@ pub const NATIVE_TOPOLOGY: Number = OTHER - 2;
 pub(crate) const RESERVED: Number = NATIVE_TOPOLOGY;
 
 /// Numbers that a command may have.
-const NUMBERS: usize = 320;
+const NUMBERS: usize = 336;
 
 /// Those that a command with keys may have: of eight bits, so that its index needs no check.
 pub(crate) const PLAIN_NUMBERS: usize = 1 << 8;

@@ -148,7 +148,7 @@ impl Elements {
         let value = match self.kind {
             Hash => input.string(VALUE_BYTES_MAX)?,
             SortedSet => Some(self.read_score(input)?),
-            List | Set => None,
+            List | Set | Kind::Stream => None,
         };
         let expiry = if self.encoding == Encoding::TimesBehind {
             Some(i64::from_le_bytes(input.array()?)).filter(|at| *at >= 0)
@@ -179,7 +179,7 @@ impl Elements {
         let value = match self.kind {
             Hash => Some(next()?),
             SortedSet => Some(score_text(number(&next()?)?)?),
-            List | Set => None,
+            List | Set | Kind::Stream => None,
         };
         let at = if self.encoding == Encoding::TimedListpack { number(&next()?)? } else { 0 };
         Ok(Some(Element::Whole { name, value, expiry: (at != 0).then_some(at) }))

@@ -9,6 +9,7 @@ mod grammar;
 mod ours;
 mod redis;
 mod scripts;
+mod streams;
 mod told;
 mod unlike;
 
@@ -299,12 +300,12 @@ fn the_guide_names_what_is_missing() {
     }
 }
 
-const LEFT_OUT: [&str; 4] =
-    ["allow_busy", "skip_slowlog", "no_async_loading", "response_policy:special"];
+const LEFT_OUT: [&str; 5] =
+    ["blocking", "allow_busy", "skip_slowlog", "no_async_loading", "response_policy:special"];
 
-/// Name, arity, flags, positions of keys, categories and tips: what clients route by. Three flags
-/// are left out: they are about scripts, the slow log and replicas, which are not there or not so;
-/// and a tip that SCAN and RANDOMKEY got later.
+/// Name, arity, flags, positions of keys, categories and tips: what clients route by. Four flags
+/// are left out: they are about waiting, scripts, the slow log and replicas, which are not there or
+/// not so; and a tip that SCAN and RANDOMKEY got later.
 #[test]
 fn command_info_is_that_of_redis() {
     let redis = Redis::start("info");

@@ -8,15 +8,15 @@ use crate::ours::Node;
 use crate::redis::words;
 use crate::told::Told;
 
-struct Client(Node);
+pub(crate) struct Client(pub(crate) Node);
 
 impl Client {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Node::start(UnixMillis(1)))
     }
 
     /// The reply on one line.
-    fn ask(&mut self, line: &str) -> String {
+    pub(crate) fn ask(&mut self, line: &str) -> String {
         let reply = self.0.ask(&words(line.split(' ')));
         String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " ")
     }

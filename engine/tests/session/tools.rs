@@ -133,7 +133,7 @@ fn a_later_connection_has_a_greater_id_whatever_its_shard() {
     let shared: Arc<[Shared]> = [Shared::default(), Shared::default()].into();
     let now = Now { moment: Moment(1), wall: UnixMillis(1) };
     let shard = |index| Shard::new(ShardConfig::new(index, NodeId(1), shared.clone()), now);
-    let mut shards = [shard(0), shard(1)];
+    let mut shards: Vec<_> = (0..2).map(shard).collect();
     let ids = [1, 1, 0, 1, 0, 0].map(|index| {
         let shard = &mut shards[index];
         let client = shard.accept_client(([127, 0, 0, 1], 5).into(), Door::Client);

@@ -7,7 +7,7 @@ use super::Kind;
 pub struct Piece<'a> {
     /// Of the collection.
     pub key: &'a [u8],
-    /// Of the collection.
+    /// Of the collection: a [plain](Kind::PLAIN) one.
     pub kind: Kind,
     /// Elements in the pieces before this one. The first piece replaces what the key holds.
     pub offset: u64,
@@ -24,6 +24,7 @@ impl Piece<'_> {
             Kind::List => (b"LLEN", b"RPUSH"),
             Kind::Set => (b"SCARD", b"SADD"),
             Kind::SortedSet => (b"ZCARD", b"ZADD"),
+            Kind::Stream => unreachable!("a stream is not plain"),
         };
         send(&[b"MULTI"]);
         send(&[if self.offset == 0 { b"DEL" } else { count }, self.key]);

@@ -5,8 +5,8 @@ use super::{Kind, PIECE_BYTES_AIM, PIECE_ELEMENTS_AIM};
 /// How many times more elements than the last a page may have.
 const GROWTH_MAX: usize = 8;
 
-/// A way through one collection. Servers count elements, not bytes, so each page is sized by the
-/// one before it.
+/// A way through one [plain](Kind::PLAIN) collection. Servers count elements, not bytes, so each
+/// page is sized by the one before it.
 #[derive(Clone, Copy, Debug)]
 pub struct Walk {
     kind: Kind,
@@ -29,6 +29,7 @@ impl Walk {
             Kind::Hash => b"HSCAN",
             Kind::Set => b"SSCAN",
             Kind::SortedSet => b"ZSCAN",
+            Kind::Stream => unreachable!("a stream is not plain"),
             Kind::List => {
                 let last = (self.place + self.count as u64 - 1).to_string();
                 return send(&[b"LRANGE", key, place.as_bytes(), last.as_bytes()]);

@@ -38,7 +38,7 @@ pub(crate) fn hear(mut bytes: &[u8]) -> Vec<&'static str> {
         let Some((more, rest)) = rest.split_at_checked(length) else { break };
         bytes = rest;
         let Some(name) = name else {
-            slot.alter(keys[form], Kind::ALL[kind], more);
+            slot.alter(keys[form], Kind::PLAIN[kind], more);
             continue;
         };
         // Some commands count their keys first.

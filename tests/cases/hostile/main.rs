@@ -73,7 +73,9 @@ fn items_of_a_log_stand_damage() {
         let operations: &[u8] = match kind {
             Kind::List => &[3, 0, 2, b'a', 4, 1, 2, b'b', 5, 0, 1],
             Kind::Set => &[1, 2, b'a', 1, 2, b'b', 2, 2, b'a'],
-            Kind::Hash | Kind::SortedSet => &[1, 2, b'a', 1, 3, 1, b'b', 64, 2, 2, b'a'],
+            Kind::Hash | Kind::SortedSet | Kind::Stream => {
+                &[1, 2, b'a', 1, 3, 1, b'b', 64, 2, 2, b'a']
+            }
         };
         let (key, version, mut record) = (kind.name().as_bytes(), Version::ZERO, Vec::new());
         Record::Alter(Alter { key, kind, operations, expires: None, version }).write(&mut record);

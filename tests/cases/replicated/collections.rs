@@ -38,7 +38,7 @@ enum Fate {
 const FATES: [Fate; 4] = [Fate::Stays, Fate::Deleted, Fate::Renamed, Fate::Ends];
 
 /// A seed for each kind and fate.
-const SCENES: u64 = (Kind::ALL.len() * FATES.len()) as u64;
+const SCENES: u64 = (Kind::PLAIN.len() * FATES.len()) as u64;
 
 /// One node with a collection, and with a copy of it in the same slot that is left alone: under
 /// another key, or under the same in another database.
@@ -55,7 +55,7 @@ struct Scene {
 
 impl Scene {
     fn new(seed: u64, mut world: World) -> Self {
-        let (kind, fate) = (Kind::ALL[seed as usize % 4], FATES[seed as usize / 4 % 4]);
+        let (kind, fate) = (Kind::PLAIN[seed as usize % 4], FATES[seed as usize / 4 % 4]);
         world.network.weather.delay_micros = (30, 60);
         world.network.weather.cuts = 0.0;
         world.start(0, &Begin::Create);

@@ -6,7 +6,7 @@ use super::Export;
 use crate::clock::wall_ms;
 use crate::front::budget::Share;
 use crate::front::commands::accepted;
-use crate::http::collection::append_line;
+use crate::http::collection::{append_left_out, append_line};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query;
 use crate::key::Key;
@@ -40,8 +40,8 @@ impl Export {
         }
     }
 
-    /// Its first piece and the way through it, unless it is gone.
-    async fn look_at<'a>(&self, key: &'a [u8]) -> Result<Option<(Piece<'a>, Walk)>, Problem> {
+    /// Its first piece and the way through it, unless it is gone, or a stream: that is only named.
+    async fn look_at<'a>(&mut self, key: &'a [u8]) -> Result<Option<(Piece<'a>, Walk)>, Problem> {
         let mut commands = Commands::of(&[b"TYPE", key]);
         commands.push(&[b"PEXPIRETIME", key]);
         commands.push(&[b"MEMORY".as_slice(), b"USAGE", key]);
@@ -51,8 +51,12 @@ impl Export {
         else {
             return Ok(None);
         };
+        if name == collection::Kind::Stream.name().as_bytes() {
+            append_left_out(key, &mut self.text);
+            return self.write(b"").await.map(|()| None);
+        }
         let kind =
-            collection::Kind::of_name(name).ok_or_else(|| unread(key, "its type changes"))?;
+            collection::Kind::plain_named(name).ok_or_else(|| unread(key, "its type changes"))?;
         let piece = Piece { key, kind, offset: 0, expires_at_ms: end.try_into().ok() };
         Ok(Some((piece, Walk::new(kind, bytes as usize))))
     }

@@ -191,7 +191,7 @@ impl<'a> Scan<'a> {
 
 /// In a reply to `TYPE`.
 fn kind_of(reply: &[u8]) -> Option<Kind> {
-    Kind::of_name(reply.strip_prefix(b"+")?.trim_ascii_end())
+    Kind::plain_named(reply.strip_prefix(b"+")?.trim_ascii_end())
 }
 
 /// A page of a collection. That of a list has no cursor.

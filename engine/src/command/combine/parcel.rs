@@ -90,7 +90,7 @@ impl<'a> Parcel<'a> {
                     Kind::List => editor.insert(index, element.name),
                     Kind::Set => _ = editor.add(element.name),
                     Kind::SortedSet => _ = editor.set_score(element.name, element.score()),
-                    Kind::Hash => _ = editor.set(element.name, element.value),
+                    Kind::Hash | Kind::Stream => _ = editor.set(element.name, element.value),
                 }
             }
         });

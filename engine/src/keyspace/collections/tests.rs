@@ -18,7 +18,7 @@ const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
 fn add(editor: &mut Editor<'_>, number: usize) {
     let (name, len) = (number.to_string().into_bytes(), editor.read().len());
     match editor.read().kind() {
-        Kind::Hash => _ = editor.set(&name, &len.to_le_bytes()),
+        Kind::Hash | Kind::Stream => _ = editor.set(&name, &len.to_le_bytes()),
         Kind::Set => _ = editor.add(&name),
         Kind::SortedSet => _ = editor.set_score(&name, len as f64),
         Kind::List if number % 7 == 1 && len > 0 => editor.replace(number % len, &name),
@@ -36,7 +36,7 @@ fn change(keyspace: &mut Keyspace<'_>, what: u8, key: u8, number: usize) {
     keyspace.select(Database::of_node(key / 2).unwrap());
     let names = [[key % 2], [1 - key % 2]];
     let [key, other] = names.each_ref().map(|name| keyspace.key(name));
-    let any = Kind::ALL[number % 4];
+    let any = Kind::ALL[number % Kind::ALL.len()];
     let kind = keyspace.look(key).and_then(|entry| entry.kind());
     match (what, kind) {
         (0, _) | (_, None) => keyspace

@@ -11,24 +11,28 @@ use crate::store::hash::KeyHasher;
 /// double precision, or a signed one, lose none.
 const PLACE_BITS: u32 = 48;
 
-/// Place of the first string of a new list: no list grows or is used up so far.
+/// Place of the first element of a new list or stream: none grows or is used up so far.
 const FIRST_PLACE: u64 = 1 << 62;
 
 /// The pages of a collection.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Large {
     pub(super) kind: Kind,
-    /// Those of a list in their order, all others by the hash of their names.
+    /// Those of a list in their order, of a stream by their names, all others by the hash of these.
     pub(super) elements: Sequence,
     /// Those of a sorted set once more.
     pub(super) by_score: Option<Sequence>,
-    /// Place of the first string of a list.
+    /// Place of the first element of a list or a stream.
     head: u64,
 }
 
 impl Large {
     pub(super) fn new(kind: Kind, hasher: KeyHasher) -> Self {
-        let order = if kind == Kind::List { Order::Given } else { Order::Hash(hasher) };
+        let order = match kind {
+            Kind::List => Order::Given,
+            Kind::Stream => Order::Name,
+            Kind::Hash | Kind::Set | Kind::SortedSet => Order::Hash(hasher),
+        };
         let by_score = (kind == Kind::SortedSet).then(|| Sequence::new(Order::Score));
         Self { kind, elements: Sequence::new(order), by_score, head: FIRST_PLACE }
     }
@@ -49,17 +53,17 @@ impl Large {
     /// done. Returns the place to go on from, which is not 0; `None` at the end.
     ///
     /// The place of an element never falls, whatever is done to others, so a walk in steps misses
-    /// none. It is the hash of a name, or in a list the index counted from [`Self::head`].
+    /// none. It is the hash of a name, or in lists and streams the index from [`Self::head`].
     pub(super) fn walk<'a>(
         &'a self,
         from: u64,
         mut visit: impl FnMut(Operation<'a>) -> bool,
     ) -> Option<u64> {
         let Self { elements, head, .. } = self;
-        if self.kind == Kind::List {
+        if matches!(self.kind, Kind::List | Kind::Stream) {
             let first = from.saturating_sub(*head) as usize;
             let mut rest = (first..).zip(elements.behind(elements.spot(first)));
-            rest.find(|(index, element)| !visit(Operation::Replace(*index, element.name)));
+            rest.find(|&(index, element)| !visit(Operation::giving(self.kind, index, element)));
             return rest.next().map(|(index, _)| head + index as u64);
         }
         let place_of =
@@ -112,7 +116,10 @@ impl Large {
         }
         match (old.is_some(), new) {
             (replaces, Some(new)) => self.elements.put(spot, replaces, new),
-            (true, None) => _ = self.elements.cut(spot, 1),
+            (true, None) => {
+                self.elements.cut(spot, 1);
+                self.head += 1;
+            }
             (false, None) => {}
         }
     }

@@ -1,6 +1,6 @@
-//! Hashes, lists, sets and sorted sets.
+//! Hashes, lists, sets, sorted sets and streams.
 //!
-//! All four are runs of packed [`Element`]s, and differ in their order. A small one lies in its
+//! All five are runs of packed [`Element`]s, and differ in their order. A small one lies in its
 //! entry. A large one is a sequence of pages, or two for a sorted set. They are read through a
 //! [`Collection`], and changed through an [`Editor`], which writes down what copies have to do.
 

@@ -28,6 +28,11 @@ pub(super) enum Operation<'a> {
 }
 
 impl<'a> Operation<'a> {
+    /// The one that gives a copy the element of this index.
+    pub(super) fn giving(kind: Kind, index: usize, element: Element<'a>) -> Self {
+        if kind == Kind::List { Self::Replace(index, element.name) } else { Self::Set(element) }
+    }
+
     pub(super) fn write(self, to: &mut Vec<u8>) {
         let (tag, numbers, element) = match self {
             Self::Set(element) => (SET, &[][..], Some(element)),
@@ -60,7 +65,7 @@ impl<'a> Operation<'a> {
 
 fn suits(kind: Kind, element: Element<'_>) -> bool {
     match kind {
-        Kind::Hash => true,
+        Kind::Hash | Kind::Stream => true,
         Kind::List | Kind::Set => element.value.is_empty(),
         Kind::SortedSet => element.value.len() <= size_of::<f64>() && !element.score().is_nan(),
     }

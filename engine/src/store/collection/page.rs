@@ -22,6 +22,8 @@ pub(super) enum Order {
     Hash(KeyHasher),
     /// By the score, then the name.
     Score,
+    /// By the name alone.
+    Name,
 }
 
 impl Order {
@@ -31,6 +33,11 @@ impl Order {
         match self {
             Self::Given => 0,
             Self::Hash(hasher) => hasher.hash(element.name),
+            Self::Name => {
+                let (mut first, bytes) = ([0; 8], element.name.len().min(8));
+                first[..bytes].copy_from_slice(&element.name[..bytes]);
+                u64::from_be_bytes(first)
+            }
             Self::Score => {
                 // The sum makes one of both zeros.
                 let bits = (element.score() + 0.0).to_bits();

@@ -1,7 +1,8 @@
 //! A collection that lies in its entry: its kind, the number of its elements, and these, packed.
 //!
 //! They stand as in a small one of Redis, on which applications have come to rely: in the order of
-//! their arrival, but integers of a set by their value, and a sorted set by its scores.
+//! their arrival, but integers of a set by their value, and a sorted set by its scores. Those of a
+//! stream stand by their names.
 
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 
@@ -72,6 +73,7 @@ fn sorted_offset(kind: Kind, run: Run<'_>, new: Element<'_>) -> Option<usize> {
     let integer = |element: Element<'_>| str::from_utf8(element.name).ok()?.parse::<i64>().ok();
     match kind {
         Kind::Hash | Kind::List => None,
+        Kind::Stream => Some(run.seek(|other| other.name > new.name).0),
         Kind::Set => integer(new).map(|new| run.seek(|other| integer(other) > Some(new)).0),
         Kind::SortedSet => {
             let new = (new.score(), new.name);

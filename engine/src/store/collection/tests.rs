@@ -52,7 +52,7 @@ fn edit_named((what, name, number): Step, editor: &mut Editor<'_>, model: &mut V
             assert_eq!(editor.set_score(&name, new), old);
             PackedScore::from(old.filter(|_| old == Some(new)).unwrap_or(new)).to_vec()
         }
-        Kind::Hash => {
+        Kind::Hash | Kind::Stream => {
             assert_eq!(editor.set(&name, &text(number)), old.is_none());
             text(number)
         }
@@ -79,6 +79,12 @@ fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
     }
     match read.kind() {
         Kind::List => {}
+        Kind::Stream => {
+            model.sort();
+            for (index, (name, _)) in model.iter().enumerate() {
+                assert_eq!(read.partition_point(|element| element.name < &name[..]), index);
+            }
+        }
         Kind::Hash | Kind::Set => {
             all.sort();
             model.sort();

@@ -10,7 +10,7 @@ use super::small;
 use crate::store::hash::KeyHasher;
 
 /// The elements under one key. Each has an index: in a list or a sorted set the one that clients
-/// know, else any, until the next change.
+/// know, in a stream that by the order of names, else any, until the next change.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
     kind: Kind,
@@ -162,10 +162,7 @@ impl<'a> Collection<'a> {
         mut visit: impl FnMut(Operation<'a>) -> bool,
     ) -> Option<u64> {
         for (index, element) in Run(self.packed).enumerate() {
-            visit(match self.kind {
-                Kind::List => Operation::Replace(index, element.name),
-                Kind::Hash | Kind::Set | Kind::SortedSet => Operation::Set(element),
-            });
+            visit(Operation::giving(self.kind, index, element));
         }
         self.large?.walk(from, visit)
     }

@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 fn one_that_fills_a_node_is_refused_more_stays_whole_and_gives_all_back() {
     let cluster = Cluster::start("collections-full", 1, &CACHE[..2]);
     let mut client = cluster.nodes[0].connect();
-    for (kind, take) in Kind::ALL.into_iter().zip(["HDEL", "LPOP", "SPOP", "ZPOPMIN"]) {
+    for (kind, take) in Kind::PLAIN.into_iter().zip(["HDEL", "LPOP", "SPOP", "ZPOPMIN"]) {
         let mut model = Model::new(kind, "full", ELEMENT_BYTES, 0);
         let commands = model.clone().fill(2 * LIMIT as usize / ELEMENT_BYTES);
         let replies = commands.iter().map(|command| say(&mut client, command));
@@ -44,7 +44,7 @@ fn a_cache_evicts_them_whole_and_so_do_its_copies() {
     let (mut client, mut models) = (cluster.nodes[0].connect(), Vec::new());
     // More than twice the limit.
     for number in 0..1500 {
-        let mut model = Model::new(Kind::ALL[number % 4], &number.to_string(), ELEMENT_BYTES, 0);
+        let mut model = Model::new(Kind::PLAIN[number % 4], &number.to_string(), ELEMENT_BYTES, 0);
         let command = model.fill([10, 50, 300][number % 3]).remove(0);
         assert_eq!(say(&mut client, &command).error(), None, "{}", model.key);
         models.push(model);

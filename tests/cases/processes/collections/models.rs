@@ -19,7 +19,7 @@ pub(crate) fn say(client: &mut Client, command: &str) -> Reply {
 /// A collection of each kind and size, and the commands that make them.
 pub(crate) fn planned(sizes: &[usize]) -> (Vec<Model>, Vec<String>) {
     let (mut models, mut commands) = (Vec::new(), Vec::new());
-    for (size, kind) in sizes.iter().flat_map(|size| Kind::ALL.map(|kind| (*size, kind))) {
+    for (size, kind) in sizes.iter().flat_map(|size| Kind::PLAIN.map(|kind| (*size, kind))) {
         let mut model = Model::new(kind, &size.to_string(), DIGITS, size as u64);
         commands.extend(model.fill(size));
         models.push(model);

@@ -7,8 +7,8 @@ use crate::resp::value;
 
 const HOLDS_COLLECTION: Answer<'static> = Answer::Refused(Refusal {
     reason: Reason::WrongType,
-    detail: "WRONGTYPE the key holds a hash, list, set or sorted set: read it by a command of \
-             Redis, such as TYPE, HGETALL, LRANGE, SMEMBERS or ZRANGE",
+    detail: "WRONGTYPE the key holds a hash, list, set, sorted set or stream: read it by a \
+             command of Redis, such as TYPE, HGETALL, LRANGE, SMEMBERS, ZRANGE or XRANGE",
 });
 
 /// What a reply is about.

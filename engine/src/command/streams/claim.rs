@@ -1,0 +1,166 @@
+//! XCLAIM and XAUTOCLAIM: a consumer takes over what another has left pending.
+
+use super::groups::{self, Asker};
+use super::id::Id;
+use super::layout::{Group, Pending, Stream, Writer, alter};
+use super::pending::idle_ms;
+use super::room::{ITEM_BYTES, Room, write_delivered};
+use crate::command::bad_argument::streams::{BadStream, echoed};
+use crate::command::bad_argument::{BadArgument, integer};
+use crate::command::collections::arguments::{is, natural};
+use crate::command::collections::call::{Call, Outcome};
+use crate::resp::Reply;
+
+/// The COUNT of XAUTOCLAIM if it has none, and at most (source: redis).
+const COUNT: usize = 100;
+const COUNT_MAX: usize = i64::MAX as usize / 16;
+
+/// Pending entries that XAUTOCLAIM looks at for each that it may claim (source: redis).
+const LOOKS_PER_CLAIM: usize = 10;
+
+/// Who claims, and on which terms.
+struct Claim<'a> {
+    asker: Asker<'a>,
+    idle_ms_min: i64,
+    delivered_ms: i64,
+    /// In place of counting one more.
+    deliveries: Option<i64>,
+    /// Whether it takes entries that are not pending.
+    is_forced: bool,
+    tells_only_ids: bool,
+}
+
+impl<'a> Claim<'a> {
+    /// `key group consumer min-idle-time`
+    fn parse(call: &Call<'a, '_, '_>, command: &'static str) -> Result<Self, BadStream> {
+        let (asker, bad) = (Asker::at(call, 2)?, BadStream::Argument("min-idle-time", command));
+        Ok(Self {
+            asker,
+            idle_ms_min: integer(call.args.get(4)).or(Err(bad))?,
+            delivered_ms: asker.now_ms,
+            deliveries: None,
+            is_forced: false,
+            tells_only_ids: false,
+        })
+    }
+
+    /// Takes those of XCLAIM. Returns what LASTID says.
+    fn take_options(&mut self, mut words: impl Iterator<Item = &'a [u8]>) -> Result<Id, BadStream> {
+        let (mut last, now_ms) = (Id::ZERO, self.asker.now_ms);
+        while let Some(option) = words.next() {
+            let unknown = || BadStream::ClaimOption(echoed(option));
+            let mut operand = || words.next().ok_or_else(unknown);
+            let mut number =
+                |name| integer(operand()?).or(Err(BadStream::Argument(name, "XCLAIM")));
+            match option.to_ascii_lowercase().as_slice() {
+                b"force" => self.is_forced = true,
+                b"justid" => self.tells_only_ids = true,
+                b"idle" => self.delivered_ms = now_ms.saturating_sub(number("IDLE option")?),
+                b"time" => self.delivered_ms = number("TIME option")?,
+                b"retrycount" => {
+                    self.deliveries = Some(number("RETRYCOUNT option")?).filter(|it| *it >= 0);
+                }
+                b"lastid" => last = Id::parse(operand()?)?,
+                _ => return Err(unknown()),
+            }
+        }
+        if !(0..=now_ms).contains(&self.delivered_ms) {
+            self.delivered_ms = now_ms;
+        }
+        Ok(last)
+    }
+
+    fn is_due(&self, pending: Pending<'_>) -> bool {
+        idle_ms(pending.delivered_ms, self.asker.now_ms) >= self.idle_ms_min
+    }
+
+    /// Claims what it may of these, and replies that. Returns the others.
+    fn take_all(
+        &self,
+        stream: &mut Writer<'_, '_>,
+        ids: &[Id],
+        reply: &mut Reply<'_>,
+    ) -> Result<Vec<Id>, BadArgument> {
+        let mut room = Room::to_deliver(reply);
+        if self.tells_only_ids {
+            room.take(ITEM_BYTES * ids.len())?;
+        } else {
+            ids.iter().try_for_each(|id| room.take_entry(stream.read(), *id))?;
+        }
+        let (taken, others): (Vec<_>, _) = ids.iter().partition(|id| self.take(stream, **id));
+        self.asker.note(stream, !taken.is_empty());
+        if self.tells_only_ids {
+            write_ids(&taken, reply);
+        } else {
+            write_delivered(stream.read(), &taken, reply);
+        }
+        Ok(others)
+    }
+
+    /// Returns whether it has got the entry. One that was deleted is pending no more.
+    fn take(&self, stream: &mut Writer<'_, '_>, id: Id) -> bool {
+        let Self { asker: Asker { group, consumer, .. }, delivered_ms, .. } = *self;
+        if stream.read().entry(id).is_none() {
+            stream.remove_pending(group, id);
+            return false;
+        }
+        let before = match stream.read().pending(group, id) {
+            Some(pending) if self.is_due(pending) => pending.deliveries,
+            None if self.is_forced => 1,
+            _ => return false,
+        };
+        let deliveries =
+            self.deliveries.unwrap_or(before.saturating_add((!self.tells_only_ids).into()));
+        stream.set_pending(group, Pending { id, delivered_ms, deliveries, consumer });
+        true
+    }
+}
+
+/// `key group consumer min-idle-time id [id ...] [option ...]`
+pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let group = groups::of_command(Stream::at(call.keyspace, call.key)?, call.args)?;
+    let mut claim = Claim::parse(call, "XCLAIM")?;
+    let ids: Vec<_> = call.args.iter().skip(5).map_while(|word| Id::parse(word).ok()).collect();
+    let last = claim.take_options(call.args.iter().skip(5 + ids.len()))?;
+    alter(call.keyspace, call.key, |stream| {
+        claim.take_all(stream, &ids, call.reply)?;
+        if last > group.last {
+            stream.set_group(Group { last, ..group });
+        }
+        Ok(())
+    })?
+}
+
+/// `key group consumer min-idle-time start [COUNT count] [JUSTID]`
+pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let mut claim = Claim::parse(call, "XAUTOCLAIM")?;
+    let ids = Id::between(call.args.get(5), b"+")?;
+    let (mut words, mut count) = (call.args.iter().skip(6), COUNT);
+    while let Some(option) = words.next() {
+        if is(option, "justid") {
+            claim.tells_only_ids = true;
+        } else {
+            let word = words.next().filter(|_| is(option, "count")).ok_or(BadArgument::Syntax)?;
+            count =
+                natural(word).filter(|it| (1..=COUNT_MAX).contains(it)).ok_or(BadStream::Count)?;
+        }
+    }
+    let stream = Stream::at(call.keyspace, call.key)?;
+    let mut rest = stream.pending_among(groups::of_command(stream, call.args)?.name, None, ids);
+    let looked_at = rest.by_ref().take(count * LOOKS_PER_CLAIM);
+    let found = looked_at.filter(|it| claim.is_due(*it) || stream.entry(it.id).is_none());
+    let found: Vec<_> = found.take(count).map(|pending| pending.id).collect();
+    call.reply.array(3);
+    rest.next().map_or(Id::ZERO, |pending| pending.id).write(call.reply);
+    drop(rest);
+    let deleted = alter(call.keyspace, call.key, |it| claim.take_all(it, &found, call.reply))??;
+    write_ids(&deleted, call.reply);
+    Ok(())
+}
+
+fn write_ids(ids: &[Id], reply: &mut Reply<'_>) {
+    reply.array(ids.len());
+    for id in ids {
+        id.write(reply);
+    }
+}

@@ -1,0 +1,142 @@
+//! Adding, reading and removing entries, whatever groups there are.
+
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+
+use super::id::{Id, Wish};
+use super::layout::{Head, Stream, alter};
+use super::room::{Room, bytes_of};
+use super::trim::Trim;
+use crate::command::bad_argument::streams::BadStream;
+use crate::command::bad_argument::{BadArgument, integer};
+use crate::command::collections::arguments::{End, is};
+use crate::command::collections::call::{Call, Outcome};
+use crate::resp::Args;
+use crate::store::collection::Element;
+
+/// `key [NOMKSTREAM] [trimming] id field value [field value ...]`
+pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (args, mut trim, mut creates) = (call.args, Trim::default(), true);
+    let mut at = trim.take(args, 2)?;
+    while at < args.len() && is(args.get(at), "nomkstream") {
+        (at, creates) = (trim.take(args, at + 1)?, false);
+    }
+    let wish = args.iter().nth(at).map_or(Ok(Wish::Any), Wish::parse)?;
+    trim.check(false)?;
+    let fields = fields(args, at + 1)?;
+    if wish == Wish::Exactly(Id::ZERO) {
+        return Err(BadStream::ZeroId.into());
+    }
+    let now = call.keyspace.now();
+    alter(call.keyspace, call.key, |stream| {
+        if !creates && !stream.read().exists() {
+            call.reply.null();
+            return Ok(());
+        }
+        let head = stream.read().head();
+        let id = wish.grant(head.last, now)?;
+        stream.set_head(Head { last: id, added: head.added.saturating_add(1), ..head });
+        stream.add_entry(id, fields);
+        trim.apply(stream);
+        id.write(call.reply);
+        Ok(())
+    })?
+}
+
+/// The arguments from `first` on. An entry that no reply could deliver would stop its groups.
+fn fields<'a>(
+    args: &Args<'a>,
+    first: usize,
+) -> Result<impl Iterator<Item = Element<'a>>, BadArgument> {
+    let indices = first..args.len();
+    if indices.is_empty() || indices.len() % 2 == 1 {
+        return Err(BadArgument::Arity("xadd"));
+    }
+    let fields =
+        indices.step_by(2).map(|at| Element { name: args.get(at), value: args.get(at + 1) });
+    if bytes_of(fields.clone()) > VALUE_BYTES_MAX {
+        return Err(BadStream::EntryTooLong(VALUE_BYTES_MAX).into());
+    }
+    Ok(fields)
+}
+
+pub(super) fn xlen(call: &mut Call<'_, '_, '_>) -> Outcome {
+    call.reply.count(Stream::at(call.keyspace, call.key)?.len());
+    Ok(())
+}
+
+/// `key near far [COUNT count]`
+pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> Outcome {
+    let ids = match from {
+        End::Head => Id::between(call.args.get(2), call.args.get(3))?,
+        End::Tail => Id::between(call.args.get(3), call.args.get(2))?,
+    };
+    let (mut words, mut count) = (call.args.iter().skip(4), usize::MAX);
+    while let Some(option) = words.next() {
+        let word = words.next().filter(|_| is(option, "count")).ok_or(BadArgument::Syntax)?;
+        count = integer(word)?.max(0) as usize;
+    }
+    let (stream, mut room) = (Stream::at(call.keyspace, call.key)?, Room::to_read(call.reply));
+    match from {
+        _ if count == 0 && stream.exists() => call.reply.null_array(),
+        End::Head => room.write_entries(stream.entries(ids).take(count), call.reply)?,
+        End::Tail => room.write_entries(stream.entries_back(ids).take(count), call.reply)?,
+    }
+    Ok(())
+}
+
+/// `key id [id ...]`
+pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> Outcome {
+    alter(call.keyspace, call.key, |stream| {
+        let mut ids = if stream.read().exists() {
+            Id::parse_all(call.args.iter().skip(2))?
+        } else {
+            Vec::new()
+        };
+        ids.retain(|id| stream.remove_entry(*id));
+        call.reply.count(ids.len());
+        let head = stream.read().head();
+        if let Some(id) = ids.into_iter().max().filter(|id| *id > head.greatest_deleted) {
+            stream.set_head(Head { greatest_deleted: id, ..head });
+        }
+        Ok(())
+    })?
+}
+
+/// `key id [ENTRIESADDED count] [MAXDELETEDID id]`
+pub(super) fn xsetid(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let last = Id::parse(call.args.get(2))?;
+    let (added, deleted) = head_options(call.args, last)?;
+    let stream = Stream::at(call.keyspace, call.key)?;
+    let old = stream.head();
+    if !stream.exists() {
+        return Err(BadArgument::NoSuchKey);
+    } else if last < old.greatest_deleted {
+        return Err(BadStream::IdBelow("current max_deleted_entry_id").into());
+    } else if stream.entries(last.later()).next().is_some() {
+        return Err(BadStream::IdBelow("the target stream top item").into());
+    } else if added.is_some_and(|added| added < stream.len() as i64) {
+        return Err(BadStream::FewerAdded.into());
+    }
+    let greatest_deleted = if deleted == Id::ZERO { old.greatest_deleted } else { deleted };
+    let head = Head { last, greatest_deleted, added: added.unwrap_or(old.added) };
+    alter(call.keyspace, call.key, |stream| stream.set_head(head))?;
+    call.reply.ok();
+    Ok(())
+}
+
+fn head_options(args: &Args<'_>, last: Id) -> Result<(Option<i64>, Id), BadArgument> {
+    let (mut words, mut added, mut deleted) = (args.iter().skip(3), None, Id::ZERO);
+    while let Some(option) = words.next() {
+        match words.next() {
+            Some(word) if is(option, "entriesadded") => added = Some(integer(word)?),
+            Some(word) if is(option, "maxdeletedid") => deleted = Id::parse(word)?,
+            _ => return Err(BadArgument::Syntax),
+        }
+        if added.is_some_and(i64::is_negative) {
+            return Err(BadStream::EntriesAdded.into());
+        } else if last < deleted {
+            return Err(BadStream::IdBelow("the provided max_deleted_entry_id").into());
+        }
+    }
+    Ok((added, deleted))
+}

@@ -1,0 +1,161 @@
+//! Groups and their consumers: XGROUP, and how other commands find them.
+
+use super::id::Id;
+use super::layout::{Consumer, Group, NAME_BYTES_MAX, Stream, UNKNOWN, Writer, alter};
+use crate::command::bad_argument::streams::{BadStream, echoed};
+use crate::command::bad_argument::{BadArgument, integer};
+use crate::command::collections::arguments::is;
+use crate::command::collections::call::{Call, Outcome};
+use crate::command::key_at;
+use crate::resp::{Args, Reply};
+
+/// How often it is noted that a consumer has asked in vain. Consumers cannot wait here, so they ask
+/// often, and each note goes to the copies and the log.
+const SEEN_EVERY_MS: u64 = 1000;
+
+/// A consumer that asks for entries.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Asker<'a> {
+    pub(super) group: &'a [u8],
+    pub(super) consumer: &'a [u8],
+    pub(super) now_ms: i64,
+}
+
+impl<'a> Asker<'a> {
+    /// The one whose group is the argument at this index, and whose name is the next.
+    pub(super) fn at(call: &Call<'a, '_, '_>, index: usize) -> Result<Self, BadStream> {
+        let (group, consumer) = (call.args.get(index), short(call.args.get(index + 1))?);
+        Ok(Self { group, consumer, now_ms: call.keyspace.now().0 as i64 })
+    }
+
+    /// Notes that it has asked, which creates it.
+    pub(super) fn note(self, stream: &mut Writer<'_, '_>, has_got_some: bool) {
+        let Self { group, consumer: name, now_ms } = self;
+        let active_ms = match stream.read().consumer(group, name) {
+            _ if has_got_some => now_ms,
+            Some(old) if old.seen_ms.abs_diff(now_ms) < SEEN_EVERY_MS => return,
+            Some(old) => old.active_ms,
+            None => UNKNOWN,
+        };
+        stream.set_consumer(group, Consumer { name, seen_ms: now_ms, active_ms });
+    }
+}
+
+/// The group of `COMMAND key group`.
+pub(super) fn of_command<'a>(stream: Stream<'_>, args: &Args<'a>) -> Result<Group<'a>, BadStream> {
+    named(stream, args.get(1), args.get(2), "")
+}
+
+/// The group of this name, or an error that ends in `context`.
+pub(super) fn named<'a>(
+    stream: Stream<'_>,
+    key: &[u8],
+    name: &'a [u8],
+    context: &'static str,
+) -> Result<Group<'a>, BadStream> {
+    let missing = || BadStream::NoKeyOrGroup { key: echoed(key), group: echoed(name), context };
+    stream.group(name).ok_or_else(missing)
+}
+
+/// The group of `CONTAINER SUBCOMMAND key group`.
+pub(super) fn of_subcommand<'a>(
+    stream: Stream<'_>,
+    args: &Args<'a>,
+) -> Result<Group<'a>, BadStream> {
+    let missing = || BadStream::NoGroup { key: echoed(args.get(2)), group: echoed(args.get(3)) };
+    stream.group(args.get(3)).ok_or_else(missing)
+}
+
+/// `key group id [MKSTREAM] [ENTRIESREAD count]`
+pub(super) fn create(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (read, creates) = options(call.args, true)?;
+    edit(call, creates, |stream, args, reply| {
+        let (name, head) = (short(args.get(3))?, stream.read().head());
+        let last = if args.get(4) == b"$" { head.last } else { Id::parse(args.get(4))? };
+        if stream.read().group(name).is_some() {
+            return Err(BadStream::GroupExists.into());
+        }
+        stream.set_head(head);
+        stream.set_group(Group { name, last, read });
+        reply.ok();
+        Ok(())
+    })
+}
+
+/// `key group id [ENTRIESREAD count]`
+pub(super) fn set_id(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (read, _) = options(call.args, false)?;
+    edit(call, false, |stream, args, reply| {
+        let (name, id) = (of_subcommand(stream.read(), args)?.name, args.get(4));
+        let last = if id == b"$" { stream.read().head().last } else { Id::bound(id, 0)? };
+        stream.set_group(Group { name, last, read });
+        reply.ok();
+        Ok(())
+    })
+}
+
+/// `key group`
+pub(super) fn destroy(call: &mut Call<'_, '_, '_>) -> Outcome {
+    edit(call, false, |stream, args, reply| {
+        reply.integer(stream.remove_group(args.get(3)).into());
+        Ok(())
+    })
+}
+
+/// `key group consumer`
+pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let asker = Asker::at(call, 3)?;
+    edit(call, false, |stream, args, reply| {
+        of_subcommand(stream.read(), args)?;
+        let is_new = stream.read().consumer(asker.group, asker.consumer).is_none();
+        if is_new {
+            asker.note(stream, false);
+        }
+        reply.integer(is_new.into());
+        Ok(())
+    })
+}
+
+/// `key group consumer`
+pub(super) fn remove_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
+    edit(call, false, |stream, args, reply| {
+        let group = of_subcommand(stream.read(), args)?;
+        reply.count(stream.remove_consumer(group.name, args.get(4)));
+        Ok(())
+    })
+}
+
+/// Has a subcommand change its stream, which must be there unless it `creates` one.
+fn edit(
+    call: &mut Call<'_, '_, '_>,
+    creates: bool,
+    change: impl FnOnce(&mut Writer<'_, '_>, &Args<'_>, &mut Reply<'_>) -> Outcome,
+) -> Outcome {
+    let key = key_at(call.args, call.keyspace, 2);
+    alter(call.keyspace, key, |stream| {
+        if !creates && !stream.read().exists() {
+            return Err(BadStream::NoStream.into());
+        }
+        change(stream, call.args, call.reply)
+    })?
+}
+
+/// What ENTRIESREAD says, and whether there is MKSTREAM.
+fn options(args: &Args<'_>, may_create: bool) -> Result<(i64, bool), BadArgument> {
+    let (mut words, mut read, mut creates) = (args.iter().skip(5), UNKNOWN, false);
+    while let Some(option) = words.next() {
+        if may_create && is(option, "mkstream") {
+            creates = true;
+        } else if let Some(word) = words.next().filter(|_| is(option, "entriesread")) {
+            read =
+                Some(integer(word)?).filter(|it| *it >= UNKNOWN).ok_or(BadStream::EntriesRead)?;
+        } else {
+            return Err(BadStream::Subcommand(echoed(args.get(1)), "XGROUP").into());
+        }
+    }
+    Ok((read, creates))
+}
+
+fn short(name: &[u8]) -> Result<&[u8], BadStream> {
+    if name.len() > NAME_BYTES_MAX { Err(BadStream::NameTooLong(NAME_BYTES_MAX)) } else { Ok(name) }
+}

@@ -1,0 +1,187 @@
+//! XINFO: a stream, its groups and their consumers, described.
+
+use super::groups::of_subcommand;
+use super::id::Id;
+use super::lag::Extent;
+use super::layout::{Group, Stream, UNKNOWN};
+use super::pending::idle_ms;
+use super::room::{Room, write_entry};
+use crate::command::bad_argument::streams::{BadStream, echoed};
+use crate::command::bad_argument::{BadArgument, integer};
+use crate::command::collections::arguments::is;
+use crate::command::collections::call::{Call, Outcome};
+use crate::command::key_at;
+use crate::resp::{Args, Reply};
+
+/// Items of each list that FULL tells, unless it has a COUNT (source: redis).
+const FULL_COUNT: usize = 10;
+
+/// As a rule, in the tree in which Redis keeps a stream.
+const ENTRIES_PER_TREE_KEY: usize = 100;
+
+/// No less than the labels of a group or a consumer take.
+const LABELS_BYTES: usize = 160;
+
+/// `key`
+pub(super) fn groups(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let mut report = Report::of(call)?;
+    let stream = report.stream;
+    report.list(stream.groups().map(|group| group.name))?;
+    for group in stream.groups() {
+        report.reply.map(6);
+        report.field("name").bulk(group.name);
+        report.field("consumers").count(stream.consumers(group.name).count());
+        report.field("pending").count(stream.pending_count(group.name, None));
+        report.progress(group);
+    }
+    Ok(())
+}
+
+/// `key group`
+pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (args, now_ms) = (call.args, call.keyspace.now().0 as i64);
+    let mut report = Report::of(call)?;
+    let (stream, group) = (report.stream, of_subcommand(report.stream, args)?.name);
+    let since = |then_ms| if then_ms == UNKNOWN { UNKNOWN } else { idle_ms(then_ms, now_ms) };
+    report.list(stream.consumers(group).map(|consumer| consumer.name))?;
+    for consumer in stream.consumers(group) {
+        report.reply.map(4);
+        report.field("name").bulk(consumer.name);
+        report.field("pending").count(stream.pending_count(group, Some(consumer.name)));
+        report.field("idle").integer(since(consumer.seen_ms));
+        report.field("inactive").integer(since(consumer.active_ms));
+    }
+    Ok(())
+}
+
+/// `key [FULL [COUNT count]]`
+pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let args = call.args;
+    let mut report = Report::of(call)?;
+    let (full, Extent { head, first, len }) = (full_count(args)?, report.extent);
+    report.reply.map(if full.is_some() { 9 } else { 10 });
+    report.field("length").integer(len);
+    // There is no such tree, but clients expect the fields.
+    let tree_keys = (len as usize).div_ceil(ENTRIES_PER_TREE_KEY);
+    report.field("radix-tree-keys").count(tree_keys);
+    report.field("radix-tree-nodes").count(tree_keys + 1);
+    head.last.write(report.field("last-generated-id"));
+    head.greatest_deleted.write(report.field("max-deleted-entry-id"));
+    report.field("entries-added").integer(head.added);
+    first.write(report.field("recorded-first-entry-id"));
+    match full {
+        Some(count) => report.in_full(count),
+        None => report.in_short(),
+    }
+}
+
+fn full_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
+    Ok(match args.len() {
+        3 => None,
+        4 if is(args.get(3), "full") => Some(FULL_COUNT),
+        6 if is(args.get(3), "full") && is(args.get(4), "count") => match integer(args.get(5))? {
+            ..0 => Some(FULL_COUNT),
+            0 => Some(usize::MAX),
+            count => Some(count as usize),
+        },
+        _ => return Err(BadStream::Subcommand(echoed(args.get(1)), "XINFO").into()),
+    })
+}
+
+/// A reply about a stream that exists.
+struct Report<'a, 'r> {
+    stream: Stream<'a>,
+    extent: Extent,
+    room: Room,
+    reply: &'a mut Reply<'r>,
+}
+
+impl<'a, 'r> Report<'a, 'r> {
+    fn of(call: &'a mut Call<'_, '_, 'r>) -> Result<Self, BadArgument> {
+        let key = key_at(call.args, call.keyspace, 2);
+        let stream = Stream::at(call.keyspace, key)?;
+        let (extent, room) = (Extent::of(stream), Room::to_read(call.reply));
+        let report = Self { stream, extent, room, reply: call.reply };
+        if stream.exists() { Ok(report) } else { Err(BadArgument::NoSuchKey) }
+    }
+
+    /// Writes a label. Returns where its value goes.
+    fn field(&mut self, label: &str) -> &mut Reply<'r> {
+        self.reply.bulk(label.as_bytes());
+        self.reply
+    }
+
+    /// Begins a list of the groups or consumers of these names.
+    fn list(&mut self, names: impl Iterator<Item = &'a [u8]>) -> Outcome {
+        self.room.array(names.map(|name| LABELS_BYTES + name.len()), self.reply)
+    }
+
+    fn progress(&mut self, group: Group<'_>) {
+        group.last.write(self.field("last-delivered-id"));
+        let read = Some(group.read).filter(|read| *read != UNKNOWN);
+        for (label, count) in [("entries-read", read), ("lag", self.extent.lag(group))] {
+            match count {
+                Some(count) => self.field(label).integer(count),
+                None => self.field(label).null(),
+            }
+        }
+    }
+
+    fn in_short(&mut self) -> Outcome {
+        let stream = self.stream;
+        self.field("groups").count(stream.groups().count());
+        let (first, last) = (stream.entries(Id::ALL).next(), stream.entries_back(Id::ALL).next());
+        for (label, entry) in [("first-entry", first), ("last-entry", last)] {
+            if let Some(entry) = entry {
+                self.room.take_entry(stream, entry.id)?;
+                write_entry(entry, self.field(label));
+            } else {
+                self.field(label).null();
+            }
+        }
+        Ok(())
+    }
+
+    fn in_full(&mut self, count: usize) -> Outcome {
+        self.field("entries");
+        self.room.write_entries(self.stream.entries(Id::ALL).take(count), self.reply)?;
+        self.field("groups");
+        self.list(self.stream.groups().map(|group| group.name))?;
+        self.stream.groups().try_for_each(|group| self.group_in_full(group, count))
+    }
+
+    fn group_in_full(&mut self, group: Group<'_>, count: usize) -> Outcome {
+        self.reply.map(7);
+        self.field("name").bulk(group.name);
+        self.progress(group);
+        self.pending(group.name, None, count)?;
+        self.field("consumers");
+        self.list(self.stream.consumers(group.name).map(|consumer| consumer.name))?;
+        for consumer in self.stream.consumers(group.name) {
+            self.reply.map(5);
+            self.field("name").bulk(consumer.name);
+            self.field("seen-time").integer(consumer.seen_ms);
+            self.field("active-time").integer(consumer.active_ms);
+            self.pending(group.name, Some(consumer.name), count)?;
+        }
+        Ok(())
+    }
+
+    fn pending(&mut self, group: &[u8], consumer: Option<&[u8]>, count: usize) -> Outcome {
+        let stream = self.stream;
+        self.field("pel-count").count(stream.pending_count(group, consumer));
+        self.field("pending");
+        let listed = stream.pending_among(group, consumer, Id::ALL).take(count);
+        self.room.array(listed.clone().map(|pending| pending.consumer.len()), self.reply)?;
+        for pending in listed {
+            self.reply.array(3 + usize::from(consumer.is_none()));
+            pending.id.write(self.reply);
+            if consumer.is_none() {
+                self.reply.bulk(pending.consumer);
+            }
+            self.reply.integer(pending.delivered_ms);
+            self.reply.integer(pending.deliveries);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,382 @@
+//! A stream as the store keeps it: elements in the order of their names. This is part of the format
+//! on disk (docs/storage.md).
+//!
+//! ```text
+//! name                        value
+//! 0                           last id, greatest deleted id, entries added
+//! 1 id                        fields, packed as elements
+//! 2 group                     last delivered id, entries read
+//! 3 (group) consumer          when it was seen, when it was active
+//! 4 (group) id                when it was delivered, how often, consumer
+//! 5 (group) (consumer) id
+//! ```
+//!
+//! Ids have 16 bytes, numbers 8, and what is in brackets has its length in front, in 2. All are
+//! big-endian, so what belongs together stands together, and two searches count it. A number that
+//! is cut short reads as zero.
+
+use std::ops::Range;
+
+use smallvec::{SmallVec, smallvec};
+
+use super::id::{Id, Ids};
+use crate::keyspace::{Key, Keyspace};
+use crate::store::collection::{Collection, Editor, Element, Kind, Run, Unfit};
+
+/// Bytes of the name of a group or a consumer at most: each pending entry repeats both.
+pub(super) const NAME_BYTES_MAX: usize = 1024;
+
+/// In place of a count or a time that is not known.
+pub(super) const UNKNOWN: i64 = -1;
+
+const HEAD: u8 = 0;
+const ENTRY: u8 = 1;
+const GROUP: u8 = 2;
+const CONSUMER: u8 = 3;
+const PENDING: u8 = 4;
+const PENDING_AT_CONSUMER: u8 = 5;
+
+/// What outlasts the entries. It also keeps the key of an empty stream.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Head {
+    pub(super) last: Id,
+    /// By XDEL; trimming does not count.
+    pub(super) greatest_deleted: Id,
+    pub(super) added: i64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry<'a> {
+    pub(super) id: Id,
+    pub(super) fields: Run<'a>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Group<'a> {
+    pub(super) name: &'a [u8],
+    /// Of the entries that were delivered.
+    pub(super) last: Id,
+    /// How many had been added up to that one, or [`UNKNOWN`].
+    pub(super) read: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Consumer<'a> {
+    pub(super) name: &'a [u8],
+    /// When it last asked for entries.
+    pub(super) seen_ms: i64,
+    /// When it last got some, or [`UNKNOWN`].
+    pub(super) active_ms: i64,
+}
+
+/// An entry that was delivered and not acknowledged. It may have been deleted since.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pending<'a> {
+    pub(super) id: Id,
+    pub(super) delivered_ms: i64,
+    pub(super) deliveries: i64,
+    pub(super) consumer: &'a [u8],
+}
+
+/// A stream as it is read. Where there is no key it has nothing.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stream<'a>(Collection<'a>);
+
+impl<'a> Stream<'a> {
+    pub(super) fn at(keyspace: &'a mut Keyspace<'_>, key: Key<'_>) -> Result<Self, Unfit> {
+        keyspace.collection(key, Kind::Stream).map(Self)
+    }
+
+    pub(super) fn exists(self) -> bool {
+        !self.0.is_empty()
+    }
+
+    pub(super) fn head(self) -> Head {
+        let mut value = Unpacker(self.0.get(&[HEAD]).unwrap_or_default());
+        Head { last: value.id(), greatest_deleted: value.id(), added: value.number() }
+    }
+
+    /// Number of its entries.
+    pub(super) fn len(self) -> usize {
+        self.under(&[ENTRY]).len()
+    }
+
+    pub(super) fn count_before(self, id: Id) -> usize {
+        self.between(Packer::name(ENTRY, &[]), id..=id).start - self.under(&[ENTRY]).start
+    }
+
+    pub(super) fn entry(self, id: Id) -> Option<Entry<'a>> {
+        Some(Entry { id, fields: Run(self.0.get(&Packer::name(ENTRY, &[]).id(id).0)?) })
+    }
+
+    pub(super) fn entries(self, ids: Ids) -> impl Iterator<Item = Entry<'a>> + Clone {
+        self.0.range(self.between(Packer::name(ENTRY, &[]), ids)).map(entry)
+    }
+
+    pub(super) fn entries_back(self, ids: Ids) -> impl Iterator<Item = Entry<'a>> + Clone {
+        self.0.range_back(self.between(Packer::name(ENTRY, &[]), ids)).map(entry)
+    }
+
+    pub(super) fn group(self, name: &[u8]) -> Option<Group<'_>> {
+        Some(group(name, self.0.get(&Packer::name(GROUP, &[]).rest(name).0)?))
+    }
+
+    pub(super) fn groups(self) -> impl Iterator<Item = Group<'a>> + Clone {
+        self.0.range(self.under(&[GROUP])).map(|it| group(&it.name[1..], it.value))
+    }
+
+    pub(super) fn consumer<'n>(self, group: &[u8], name: &'n [u8]) -> Option<Consumer<'n>> {
+        Some(consumer(name, self.0.get(&Packer::name(CONSUMER, &[group]).rest(name).0)?))
+    }
+
+    pub(super) fn consumers(self, group: &[u8]) -> impl Iterator<Item = Consumer<'a>> + Clone {
+        let Packer(prefix) = Packer::name(CONSUMER, &[group]);
+        self.0
+            .range(self.under(&prefix))
+            .map(move |it| consumer(&it.name[prefix.len()..], it.value))
+    }
+
+    pub(super) fn pending(self, group: &[u8], id: Id) -> Option<Pending<'a>> {
+        Some(pending(id, self.0.get(&Packer::pending(group, None).id(id).0)?))
+    }
+
+    /// Of a whole group, or of one of its consumers.
+    pub(super) fn pending_among(
+        self,
+        group: &[u8],
+        consumer: Option<&[u8]>,
+        ids: Ids,
+    ) -> impl Iterator<Item = Pending<'a>> + Clone {
+        let elements = self.0.range(self.between(Packer::pending(group, consumer), ids));
+        elements.filter_map(move |element| match consumer {
+            Some(_) => self.pending(group, id_of(element)),
+            None => Some(pending(id_of(element), element.value)),
+        })
+    }
+
+    pub(super) fn pending_count(self, group: &[u8], consumer: Option<&[u8]>) -> usize {
+        self.under(&Packer::pending(group, consumer).0).len()
+    }
+
+    /// The least and the greatest id that is pending.
+    pub(super) fn pending_ends(self, group: &[u8]) -> Option<[Id; 2]> {
+        let all = self.under(&Packer::pending(group, None).0);
+        Some([self.0.range(all.clone()).next()?, self.0.at(all.end - 1)?].map(id_of))
+    }
+
+    /// The indices of the names that begin so.
+    fn under(self, prefix: &[u8]) -> Range<usize> {
+        let end = self.0.partition_point(|it| it.name < prefix || it.name.starts_with(prefix));
+        self.0.partition_point(|it| it.name < prefix)..end
+    }
+
+    /// The indices of the names that begin so and end in one of these ids.
+    fn between(self, prefix: Packer, ids: Ids) -> Range<usize> {
+        let (first, last) = ids.into_inner();
+        let (Packer(first), Packer(last)) = (prefix.clone().id(first), prefix.id(last));
+        let end = self.0.partition_point(|it| it.name <= &last[..]);
+        self.0.partition_point(|it| it.name < &first[..])..end
+    }
+}
+
+/// Changes a stream, and keeps both lists of pending entries in step.
+pub(super) struct Writer<'a, 'e>(&'a mut Editor<'e>);
+
+/// Has the stream under `key` edited. A new one must be given a head.
+pub(super) fn alter<R>(
+    keyspace: &mut Keyspace<'_>,
+    key: Key<'_>,
+    edit: impl FnOnce(&mut Writer<'_, '_>) -> R,
+) -> Result<R, Unfit> {
+    keyspace.alter(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
+}
+
+impl Writer<'_, '_> {
+    pub(super) fn read(&self) -> Stream<'_> {
+        Stream(self.0.read())
+    }
+
+    pub(super) fn set_head(&mut self, head: Head) {
+        let value = Packer::default().id(head.last).id(head.greatest_deleted).number(head.added);
+        self.0.set(&[HEAD], &value.0);
+    }
+
+    pub(super) fn add_entry<'f>(&mut self, id: Id, fields: impl Iterator<Item = Element<'f>>) {
+        let mut packed = Vec::new();
+        fields.for_each(|field| field.write(&mut packed));
+        self.0.set(&Packer::name(ENTRY, &[]).id(id).0, &packed);
+    }
+
+    /// Returns whether it was there.
+    pub(super) fn remove_entry(&mut self, id: Id) -> bool {
+        self.0.remove(&Packer::name(ENTRY, &[]).id(id).0)
+    }
+
+    pub(super) fn remove_oldest(&mut self, count: usize) {
+        let all = self.read().under(&[ENTRY]);
+        self.0.cut(all.start..all.start + count.min(all.len()));
+    }
+
+    pub(super) fn set_group(&mut self, group: Group<'_>) {
+        let value = Packer::default().id(group.last).number(group.read);
+        self.0.set(&Packer::name(GROUP, &[]).rest(group.name).0, &value.0);
+    }
+
+    /// Returns whether it was there.
+    pub(super) fn remove_group(&mut self, group: &[u8]) -> bool {
+        for tag in [CONSUMER, PENDING, PENDING_AT_CONSUMER] {
+            self.0.cut(self.read().under(&Packer::name(tag, &[group]).0));
+        }
+        self.0.remove(&Packer::name(GROUP, &[]).rest(group).0)
+    }
+
+    pub(super) fn set_consumer(&mut self, group: &[u8], consumer: Consumer<'_>) {
+        let value = Packer::default().number(consumer.seen_ms).number(consumer.active_ms);
+        self.0.set(&Packer::name(CONSUMER, &[group]).rest(consumer.name).0, &value.0);
+    }
+
+    /// Returns how many entries it had pending.
+    pub(super) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
+        self.0.remove(&Packer::name(CONSUMER, &[group]).rest(name).0);
+        let pending = self.read().pending_among(group, Some(name), Id::ALL);
+        let ids: Vec<_> = pending.map(|pending| pending.id).collect();
+        ids.into_iter().filter(|id| self.remove_pending(group, *id)).count()
+    }
+
+    pub(super) fn set_pending(&mut self, group: &[u8], pending: Pending<'_>) {
+        let Pending { id, delivered_ms, deliveries, consumer } = pending;
+        self.take_from_consumer(group, id);
+        let value = Packer::default().number(delivered_ms).number(deliveries).rest(consumer);
+        self.0.set(&Packer::pending(group, None).id(id).0, &value.0);
+        self.0.add(&Packer::pending(group, Some(consumer)).id(id).0);
+    }
+
+    /// Returns whether it was pending.
+    pub(super) fn remove_pending(&mut self, group: &[u8], id: Id) -> bool {
+        self.take_from_consumer(group, id);
+        self.0.remove(&Packer::pending(group, None).id(id).0)
+    }
+
+    fn take_from_consumer(&mut self, group: &[u8], id: Id) {
+        if let Some(pending) = self.read().pending(group, id) {
+            self.0.remove(&Packer::pending(group, Some(pending.consumer)).id(id).0);
+        }
+    }
+}
+
+fn id_of(element: Element<'_>) -> Id {
+    element.name.last_chunk().map_or(Id::ZERO, |bytes| Id(u128::from_be_bytes(*bytes)))
+}
+
+fn entry(element: Element<'_>) -> Entry<'_> {
+    Entry { id: id_of(element), fields: Run(element.value) }
+}
+
+fn group<'n>(name: &'n [u8], value: &[u8]) -> Group<'n> {
+    let mut value = Unpacker(value);
+    Group { name, last: value.id(), read: value.number() }
+}
+
+fn consumer<'n>(name: &'n [u8], value: &[u8]) -> Consumer<'n> {
+    let mut value = Unpacker(value);
+    Consumer { name, seen_ms: value.number(), active_ms: value.number() }
+}
+
+fn pending(id: Id, value: &[u8]) -> Pending<'_> {
+    let mut value = Unpacker(value);
+    Pending { id, delivered_ms: value.number(), deliveries: value.number(), consumer: value.0 }
+}
+
+/// A name or a value, while it is put together.
+#[derive(Clone, Default)]
+struct Packer(SmallVec<[u8; 64]>);
+
+impl Packer {
+    fn name(tag: u8, owners: &[&[u8]]) -> Self {
+        let add = |name: Self, it: &&[u8]| name.rest(&(it.len() as u16).to_be_bytes()).rest(it);
+        owners.iter().fold(Self(smallvec![tag]), add)
+    }
+
+    fn pending(group: &[u8], consumer: Option<&[u8]>) -> Self {
+        match consumer {
+            Some(consumer) => Self::name(PENDING_AT_CONSUMER, &[group, consumer]),
+            None => Self::name(PENDING, &[group]),
+        }
+    }
+
+    fn id(self, id: Id) -> Self {
+        self.rest(&id.0.to_be_bytes())
+    }
+
+    fn number(self, number: i64) -> Self {
+        self.rest(&number.to_be_bytes())
+    }
+
+    fn rest(mut self, bytes: &[u8]) -> Self {
+        self.0.extend_from_slice(bytes);
+        self
+    }
+}
+
+/// What is left to read of a value.
+struct Unpacker<'a>(&'a [u8]);
+
+impl Unpacker<'_> {
+    fn id(&mut self) -> Id {
+        Id(u128::from_be_bytes(self.take()))
+    }
+
+    fn number(&mut self) -> i64 {
+        i64::from_be_bytes(self.take())
+    }
+
+    fn take<const N: usize>(&mut self) -> [u8; N] {
+        self.0.split_off(..N).and_then(|bytes| bytes.try_into().ok()).unwrap_or([0; N])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::ClusterId;
+
+    use super::*;
+    use crate::store::KeyHasher;
+    use crate::store::collection::OwnedCollection;
+
+    #[test]
+    fn the_bytes_are_those_of_the_format_and_can_be_read_when_cut_short() {
+        let (mut owned, hasher) =
+            (OwnedCollection::new(Kind::Stream), KeyHasher::new(ClusterId(7)));
+        let mut editor = Editor::new(&mut owned, &hasher, None);
+        let mut writer = Writer(&mut editor);
+        writer.set_pending(
+            b"g",
+            Pending { id: Id(1), delivered_ms: 7, deliveries: 8, consumer: b"c" },
+        );
+        writer.set_consumer(b"g", Consumer { name: b"c", seen_ms: 6, active_ms: 9 });
+        writer.set_group(Group { name: b"g", last: Id(1), read: 5 });
+        writer.add_entry(Id(1), [Element { name: b"f", value: b"v" }].into_iter());
+        writer.set_head(Head { last: Id(3), greatest_deleted: Id(2), added: 4 });
+        // An underscore stands for seven zeros.
+        let wanted = [
+            ["\0", "_\0_\x03_\0_\x02_\x04"],
+            ["\x01_\0_\x01", "\x03\x01fv"],
+            ["\x02g", "_\0_\x01_\x05"],
+            ["\x03\0\x01gc", "_\x06_\x09"],
+            ["\x04\0\x01g_\0_\x01", "_\x07_\x08c"],
+            ["\x05\0\x01g\0\x01c_\0_\x01", ""],
+        ]
+        .map(|pair| pair.map(|text| text.replace('_', &"\0".repeat(7)).into_bytes()));
+        let found: Vec<_> =
+            editor.read().iter().map(|it| [it.name, it.value].map(Vec::from)).collect();
+        assert_eq!(found, wanted);
+
+        for [name, _] in &wanted {
+            editor.set(name, b"\x09");
+        }
+        let stream = Stream(editor.read());
+        assert_eq!((stream.head().added, stream.group(b"g").unwrap().read), (0, 0));
+        assert_eq!(stream.entry(Id(1)).unwrap().fields.count(), 0);
+        assert_eq!(stream.pending(b"g", Id(1)).unwrap().deliveries, 0);
+    }
+}

@@ -1,0 +1,83 @@
+//! Streams: entries in the order of their ids, and groups of consumers that share them out.
+//!
+//! Only `layout` knows how a stream is kept; the other files are its commands.
+
+mod claim;
+mod entries;
+mod groups;
+mod id;
+mod info;
+mod lag;
+mod layout;
+mod pending;
+mod read;
+mod room;
+mod trim;
+
+use super::collections::arguments::End;
+use super::collections::call::slot;
+use super::row::{SUBCOMMANDS, behind, commands};
+use super::spec::Command;
+use super::spec::Place::{Container, Session};
+use super::spec::SessionCommand::Help;
+
+pub(super) const ROWS: &[Command] = commands! {
+    "xadd" -5 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xadd),
+        "Add an entry to a stream";
+    "xlen" 2 [READONLY FAST] (1 1 1) Stream "5.0.0" slot!(entries::xlen),
+        "Count the entries of a stream";
+    "xrange" -4 [READONLY] (1 1 1) Stream "5.0.0" slot!(entries::xrange, End::Head),
+        "Get the entries between two ids";
+    "xrevrange" -4 [READONLY] (1 1 1) Stream "5.0.0" slot!(entries::xrange, End::Tail),
+        "Get the entries between two ids, the newest first";
+    "xdel" -3 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(entries::xdel),
+        "Remove entries by their ids";
+    "xtrim" -4 [WRITE] (1 1 1) Stream "5.0.0" slot!(trim::xtrim),
+        "Remove the oldest entries";
+    "xsetid" -3 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xsetid),
+        "Set the last id of a stream";
+    "xread" -4 [READONLY MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xread),
+        "Get the entries behind an id, of several streams";
+    "xreadgroup" -7 [WRITE MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
+        "Deliver new entries to a consumer, or again those that it has pending";
+    "xack" -4 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(pending::xack),
+        "Acknowledge entries, which are pending no more";
+    "xpending" -3 [READONLY] (1 1 1) Stream "5.0.0" slot!(pending::xpending),
+        "Tell what was delivered and not acknowledged";
+    "xclaim" -6 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(claim::xclaim),
+        "Give pending entries to another consumer";
+    "xautoclaim" -6 [WRITE FAST] (1 1 1) Stream "6.2.0" slot!(claim::xautoclaim),
+        "Find entries that are pending for long, and give them to another consumer";
+    "xgroup" -2 [] (0 0 0) Stream "5.0.0" Container(XGROUP),
+        "A container for commands on consumer groups";
+    "xinfo" -2 [] (0 0 0) Stream "5.0.0" Container(XINFO),
+        "A container for questions about a stream";
+};
+
+const XGROUP: &[Command] = commands! {
+    numbers from SUBCOMMANDS;
+    "xgroup|create" -5 [WRITE DENYOOM] (2 2 1) Stream "5.0.0" slot!(groups::create),
+        "Create a consumer group";
+    "xgroup|createconsumer" 5 [WRITE DENYOOM] (2 2 1) Stream "6.2.0" slot!(groups::add_consumer),
+        "Add a consumer to a group";
+    "xgroup|delconsumer" 5 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::remove_consumer),
+        "Remove a consumer, and forget what it has pending";
+    "xgroup|destroy" 4 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::destroy),
+        "Remove a group";
+    "xgroup|help" 2 [LOADING STALE] (0 0 0) Stream "5.0.0" Session(Help),
+        "Show helpful text about the subcommands";
+    "xgroup|setid" -5 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::set_id),
+        "Set the id behind which a group reads on";
+};
+
+pub(super) const XINFO: &[Command] = commands! {
+    numbers from behind(XGROUP);
+    "xinfo|consumers" 4 [READONLY] (2 2 1) Stream "5.0.0" slot!(info::consumers),
+        "List the consumers of a group";
+    "xinfo|groups" 3 [READONLY] (2 2 1) Stream "5.0.0" slot!(info::groups),
+        "List the groups of a stream";
+    "xinfo|help" 2 [LOADING STALE] (0 0 0) Stream "5.0.0" Session(Help),
+        "Show helpful text about the subcommands";
+    "xinfo|stream" -3 [READONLY] (2 2 1) Stream "5.0.0" slot!(info::stream),
+        "Describe a stream";
+};

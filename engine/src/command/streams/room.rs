@@ -1,0 +1,96 @@
+//! Replies of many entries, which are measured before they are written.
+
+use piccolo_schema::limits::COMMAND_BYTES_MAX;
+
+use super::id::Id;
+use super::layout::{Entry, Stream};
+use crate::command::bad_argument::streams::BadStream;
+use crate::command::collections::call::Outcome;
+use crate::resp::reply::{REPLY_BYTES_MAX, Reply, bulk_bytes};
+use crate::store::collection::Element;
+
+/// No less than an item of a list takes beside its names or fields: an id, and some numbers.
+pub(super) const ITEM_BYTES: usize = 112;
+
+/// Bytes that a reply may take.
+pub(super) struct Room {
+    all: usize,
+    left: usize,
+}
+
+impl Room {
+    pub(super) fn to_read(reply: &Reply<'_>) -> Self {
+        let all = reply.room(REPLY_BYTES_MAX);
+        Self { all, left: all }
+    }
+
+    /// The reply to a write has to fit a frame between nodes, or it would be lost.
+    pub(super) fn to_deliver(reply: &Reply<'_>) -> Self {
+        let all = reply.room(COMMAND_BYTES_MAX);
+        Self { all, left: all }
+    }
+
+    pub(super) fn take(&mut self, bytes: usize) -> Outcome {
+        self.left = self.left.checked_sub(bytes).ok_or(BadStream::ReplyTooLong(self.all))?;
+        Ok(())
+    }
+
+    /// Takes what [`write_delivered`] needs.
+    pub(super) fn take_entry(&mut self, stream: Stream<'_>, id: Id) -> Outcome {
+        self.take(ITEM_BYTES + stream.entry(id).map_or(0, |entry| bytes_of(entry.fields)))
+    }
+
+    /// Begins an array of items whose names or fields have these lengths.
+    pub(super) fn array(
+        &mut self,
+        lengths: impl Iterator<Item = usize>,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let mut count = 0;
+        for bytes in lengths {
+            self.take(ITEM_BYTES + bytes)?;
+            count += 1;
+        }
+        reply.array(count);
+        Ok(())
+    }
+
+    pub(super) fn write_entries<'e>(
+        &mut self,
+        entries: impl Iterator<Item = Entry<'e>> + Clone,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        self.array(entries.clone().map(|entry| bytes_of(entry.fields)), reply)?;
+        entries.for_each(|entry| write_entry(entry, reply));
+        Ok(())
+    }
+}
+
+/// What fields take in a reply.
+pub(super) fn bytes_of<'f>(fields: impl Iterator<Item = Element<'f>>) -> usize {
+    fields.map(|field| bulk_bytes(field.name.len()) + bulk_bytes(field.value.len())).sum()
+}
+
+pub(super) fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
+    reply.array(2);
+    entry.id.write(reply);
+    reply.array(2 * entry.fields.clone().count());
+    for field in entry.fields {
+        reply.bulk(field.name);
+        reply.bulk(field.value);
+    }
+}
+
+/// The entries of these ids; one that was deleted has a null for its fields.
+pub(super) fn write_delivered(stream: Stream<'_>, ids: &[Id], reply: &mut Reply<'_>) {
+    reply.array(ids.len());
+    for id in ids {
+        if let Some(entry) = stream.entry(*id) {
+            write_entry(entry, reply);
+        } else {
+            reply.array(2);
+            id.write(reply);
+            reply.null_array();
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Removing the oldest entries: XTRIM, and the same options of XADD.
+
+use super::id::Id;
+use super::layout::{Writer, alter};
+use crate::command::bad_argument::streams::BadStream;
+use crate::command::bad_argument::{BadArgument, integer};
+use crate::command::collections::arguments::is;
+use crate::command::collections::call::{Call, Outcome};
+use crate::resp::Args;
+
+/// Entries that one command with `~` removes at most, unless it has a LIMIT (source: redis).
+const LOOSE_LIMIT: usize = 10_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Threshold {
+    MaxLen(usize),
+    MinId(Id),
+}
+
+/// `[MAXLEN | MINID [= | ~] threshold] [LIMIT count]`
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Trim {
+    threshold: Option<Threshold>,
+    is_loose: bool,
+    limit: Option<usize>,
+}
+
+impl Trim {
+    /// Takes its options from the index `at` on. Returns that of the first other argument.
+    pub(super) fn take(&mut self, args: &Args<'_>, mut at: usize) -> Result<usize, BadArgument> {
+        while at + 1 < args.len() {
+            let (option, next) = (args.get(at), args.get(at + 1));
+            if is(option, "limit") {
+                self.limit = Some(natural(next, "LIMIT")?);
+            } else if is(option, "maxlen") || is(option, "minid") {
+                if self.threshold.is_some() {
+                    return Err(BadStream::TwoThresholds.into());
+                }
+                self.is_loose = next == b"~";
+                at += usize::from(matches!(next, b"~" | b"=") && at + 2 < args.len());
+                self.threshold = Some(if is(option, "maxlen") {
+                    Threshold::MaxLen(natural(args.get(at + 1), "MAXLEN")?)
+                } else {
+                    Threshold::MinId(Id::parse(args.get(at + 1))?)
+                });
+            } else {
+                break;
+            }
+            at += 2;
+        }
+        Ok(at)
+    }
+
+    /// Whether its options go together.
+    pub(super) fn check(self, needs_threshold: bool) -> Result<(), BadStream> {
+        match (self.threshold, self.limit) {
+            (None, Some(1..)) => Err(BadStream::LimitWithout("specifying a trimming strategy")),
+            (None, _) if needs_threshold => Err(BadStream::NoThreshold),
+            (_, Some(_)) if !self.is_loose => Err(BadStream::LimitWithout("the special ~ option")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns how many entries it has removed.
+    pub(super) fn apply(self, stream: &mut Writer<'_, '_>) -> usize {
+        let surplus = match self.threshold {
+            Some(Threshold::MaxLen(len)) => stream.read().len().saturating_sub(len),
+            Some(Threshold::MinId(id)) => stream.read().count_before(id),
+            None => return 0,
+        };
+        let count = match self.limit.or(self.is_loose.then_some(LOOSE_LIMIT)) {
+            Some(limit @ 1..) => surplus.min(limit),
+            _ => surplus,
+        };
+        stream.remove_oldest(count);
+        count
+    }
+}
+
+fn natural(word: &[u8], option: &'static str) -> Result<usize, BadArgument> {
+    usize::try_from(integer(word)?).map_err(|_| BadStream::Negative(option).into())
+}
+
+pub(super) fn xtrim(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let mut trim = Trim::default();
+    if trim.take(call.args, 2)? < call.args.len() {
+        return Err(BadArgument::Syntax);
+    }
+    trim.check(true)?;
+    call.reply.count(alter(call.keyspace, call.key, |stream| trim.apply(stream))?);
+    Ok(())
+}
