@@ -11,8 +11,12 @@ use crate::store::hash::KeyHasher;
 /// double precision, or a signed one, lose none.
 const PLACE_BITS: u32 = 48;
 
-/// Place of the first element of a new list or stream: none grows or is used up so far.
+/// Place of the first element of a new list: none grows or is used up so far.
 const FIRST_PLACE: u64 = 1 << 62;
+
+/// Places of each *section* of a stream: the elements whose names begin with one byte. Sections
+/// count apart, or each acknowledged entry would have a snapshot send two entries again.
+const SECTION_PLACES: u64 = 1 << 55;
 
 /// The pages of a collection.
 #[derive(Clone, Debug)]
@@ -22,8 +26,10 @@ pub(in crate::store) struct Large {
     pub(super) elements: Sequence,
     /// Those of a sorted set once more.
     pub(super) by_score: Option<Sequence>,
-    /// Place of the first element of a list or a stream.
+    /// Place of the first element of a list.
     head: u64,
+    /// Elements that each section of a stream has lost.
+    removed: Vec<u64>,
 }
 
 impl Large {
@@ -34,12 +40,19 @@ impl Large {
             Kind::Hash | Kind::Set | Kind::SortedSet => Order::Hash(hasher),
         };
         let by_score = (kind == Kind::SortedSet).then(|| Sequence::new(Order::Score));
-        Self { kind, elements: Sequence::new(order), by_score, head: FIRST_PLACE }
+        Self {
+            kind,
+            elements: Sequence::new(order),
+            by_score,
+            head: FIRST_PLACE,
+            removed: Vec::new(),
+        }
     }
 
     /// Bytes that it takes from the allocator, as asked for.
     pub(in crate::store) fn bytes(&self) -> usize {
         size_of::<Self>()
+            + self.removed.capacity() * size_of::<u64>()
             + self.elements.bytes()
             + self.by_score.as_ref().map_or(0, Sequence::bytes)
     }
@@ -53,18 +66,18 @@ impl Large {
     /// done. Returns the place to go on from, which is not 0; `None` at the end.
     ///
     /// The place of an element never falls, whatever is done to others, so a walk in steps misses
-    /// none. It is the hash of a name, or in lists and streams the index from [`Self::head`].
+    /// none. It is the hash of a name, or in lists and streams an index plus what has gone.
     pub(super) fn walk<'a>(
         &'a self,
         from: u64,
         mut visit: impl FnMut(Operation<'a>) -> bool,
     ) -> Option<u64> {
-        let Self { elements, head, .. } = self;
+        let elements = &self.elements;
         if matches!(self.kind, Kind::List | Kind::Stream) {
-            let first = from.saturating_sub(*head) as usize;
+            let first = self.index_at(from);
             let mut rest = (first..).zip(elements.behind(elements.spot(first)));
             rest.find(|&(index, element)| !visit(Operation::giving(self.kind, index, element)));
-            return rest.next().map(|(index, _)| head + index as u64);
+            return rest.next().map(|(index, element)| self.place_at(index, element.name));
         }
         let place_of =
             |element: Element<'_>| elements.order.weight(element) >> (u64::BITS - PLACE_BITS);
@@ -78,6 +91,29 @@ impl Large {
             }
         }
         None
+    }
+
+    /// Of a list or a stream: the number of the elements before a place.
+    fn index_at(&self, place: u64) -> usize {
+        if self.kind == Kind::List {
+            return place.saturating_sub(self.head) as usize;
+        }
+        let section = (place / SECTION_PLACES) as usize;
+        let ((start, first_place), (end, _)) = (self.start_of(section), self.start_of(section + 1));
+        end.min(start + place.saturating_sub(first_place) as usize)
+    }
+
+    fn place_at(&self, index: usize, name: &[u8]) -> u64 {
+        let (start, first_place) =
+            if self.kind == Kind::List { (0, self.head) } else { self.start_of(section_of(name)) };
+        first_place + (index - start) as u64
+    }
+
+    /// Index and place of the first element of a section.
+    fn start_of(&self, section: usize) -> (usize, u64) {
+        let start = self.elements.partition(|element| section_of(element.name) < section);
+        let removed = self.removed.get(section).copied().unwrap_or(0);
+        (self.elements.index(start), section as u64 * SECTION_PLACES + removed)
     }
 
     /// Does an operation that reaches no further than the elements.
@@ -118,9 +154,17 @@ impl Large {
             (replaces, Some(new)) => self.elements.put(spot, replaces, new),
             (true, None) => {
                 self.elements.cut(spot, 1);
-                self.head += 1;
+                if self.kind == Kind::Stream {
+                    let section = section_of(name);
+                    self.removed.resize(self.removed.len().max(section + 1), 0);
+                    self.removed[section] += 1;
+                }
             }
             (false, None) => {}
         }
     }
+}
+
+fn section_of(name: &[u8]) -> usize {
+    name.first().map_or(0, |byte| usize::from(*byte))
 }

@@ -175,3 +175,16 @@ fn operations_that_are_cut_short_or_of_another_kind_are_refused() {
         assert!(owned.read().is_empty());
     }
 }
+
+#[test]
+fn a_stream_is_sent_once_however_much_comes_and_goes_in_another_section() {
+    let mut owned = OwnedCollection::new(Kind::Stream);
+    let mut editor = Editor::new(&mut owned, &HASHER, None);
+    assert!((0..200).all(|number| editor.add(&[1, number])));
+    let mut place = Some(0);
+    for _ in 0..200 {
+        place = editor.read().write(place.unwrap(), 1, &mut Vec::new());
+        assert!(editor.add(&[4]) && editor.remove(&[4]));
+    }
+    assert_eq!(place, None);
+}
