@@ -119,6 +119,8 @@ def test_a_line_of_a_list_may_come_twice_but_not_be_missing(rest, node):
     assert send(1, query="existing=keep").status == 400
     assert node.connect().call("LRANGE", "k", 0, -1) == [b"0", b"1", b"2"]
     assert "line 2: the elements before" in send(0, 2).json["detail"]
+    assert send(1, type="set", expires_at_ms=1).status == 400
+    assert node.connect().call("LRANGE", "k", 0, -1) == [b"0"]
     assert send(0, 1, expires_at_ms=1).json == {"imported": 1, "kept": 0, "expired": 1}
     assert rest.get("k").status == 404
 

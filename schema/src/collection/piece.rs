@@ -19,13 +19,7 @@ impl Piece<'_> {
     /// Gives `send` each command of the transaction that writes `strings`, of which
     /// [`Kind::width`] make an element. The first result of it is for [`Self::joins`].
     pub fn write(&self, strings: &[impl AsRef<[u8]>], mut send: impl FnMut(&[&[u8]])) {
-        let (count, add): (&[u8], &[u8]) = match self.kind {
-            Kind::Hash => (b"HLEN", b"HSET"),
-            Kind::List => (b"LLEN", b"RPUSH"),
-            Kind::Set => (b"SCARD", b"SADD"),
-            Kind::SortedSet => (b"ZCARD", b"ZADD"),
-            Kind::Stream => unreachable!("a stream is not plain"),
-        };
+        let (count, add) = self.commands();
         send(&[b"MULTI"]);
         send(&[if self.offset == 0 { b"DEL" } else { count }, self.key]);
         if let (Kind::List, Some(last)) = (self.kind, self.offset.checked_sub(1)) {
@@ -41,6 +35,24 @@ impl Piece<'_> {
             send(&[b"PEXPIREAT", self.key, at.to_string().as_bytes()]);
         }
         send(&[b"EXEC"]);
+    }
+
+    /// As [`Self::write`] for a later piece, with the same first result, but nothing is written.
+    pub fn look(&self, mut send: impl FnMut(&[&[u8]])) {
+        send(&[b"MULTI"]);
+        send(&[self.commands().0, self.key]);
+        send(&[b"EXEC"]);
+    }
+
+    /// The commands that count its elements, and add some.
+    fn commands(&self) -> (&'static [u8], &'static [u8]) {
+        match self.kind {
+            Kind::Hash => (b"HLEN", b"HSET"),
+            Kind::List => (b"LLEN", b"RPUSH"),
+            Kind::Set => (b"SCARD", b"SADD"),
+            Kind::SortedSet => (b"ZCARD", b"ZADD"),
+            Kind::Stream => unreachable!("a stream is not plain"),
+        }
     }
 
     /// Whether the pieces before were there when this one `found` so many elements. A scan may

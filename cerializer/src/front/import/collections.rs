@@ -45,7 +45,7 @@ impl Import<'_> {
             let key = Key { database: self.database, name: piece.key };
             !self.service.execute_if_absent(key, transaction).await?
         } else {
-            self.write(piece, transaction).await.map(|_| false)?
+            self.run(piece, transaction).await.map(|_| false)?
         };
         if is_kept {
             self.counts.kept += 1;
@@ -60,14 +60,22 @@ impl Import<'_> {
         let joins = match self.begun.as_ref().filter(|begun| begun.key == piece.key) {
             Some(begun) if begun.is_kept => true,
             None if self.keep_existing => false,
-            _ => piece.joins(self.write(piece, transaction).await?) || piece.has_ended(wall_ms()),
+            _ => self.join(piece, transaction).await? || piece.has_ended(wall_ms()),
         };
         let detail = "the elements before this offset are missing: send the key from offset 0 on";
         joins.then_some(()).ok_or_else(|| Problem::bad_request(detail))
     }
 
+    /// Writes a later piece if those before it are there. Returns whether they were.
+    async fn join(&self, piece: &Piece<'_>, transaction: &Commands) -> Result<bool, Problem> {
+        let mut look = Commands::default();
+        piece.look(|words| look.push(words));
+        Ok(piece.joins(self.run(piece, &look).await?)
+            && piece.joins(self.run(piece, transaction).await?))
+    }
+
     /// The first result of the transaction.
-    async fn write(&self, piece: &Piece<'_>, transaction: &Commands) -> Result<u64, Problem> {
+    async fn run(&self, piece: &Piece<'_>, transaction: &Commands) -> Result<u64, Problem> {
         let (service, key) = (self.service, Key { database: self.database, name: piece.key });
         let replies =
             accepted(service.execute(key, transaction, &mut service.budget.share()).await?)?;
