@@ -62,20 +62,21 @@ fn bitop(call: &mut Call<'_, '_, '_>) -> Outcome {
     if operator == Not && args.len() > 4 {
         return Err(BadArgument::NotOfSeveral);
     }
-    let mut result = Vec::new();
+    let (mut result, mut shortest) = (Vec::new(), usize::MAX);
     for (index, source) in args.iter().skip(3).enumerate() {
         let source = keyspace.string(keyspace.key(source))?.map_or(&b""[..], |entry| entry.value);
         result.resize(result.len().max(source.len()), 0);
+        shortest = shortest.min(source.len());
         let pairs = result.iter_mut().zip(source);
         match operator {
-            And if index > 0 => {
-                pairs.for_each(|(to, byte)| *to &= byte);
-                result[source.len()..].fill(0);
-            }
+            And if index > 0 => pairs.for_each(|(to, byte)| *to &= byte),
             And | Or => pairs.for_each(|(to, byte)| *to |= byte),
             Xor => pairs.for_each(|(to, byte)| *to ^= byte),
             Not => pairs.for_each(|(to, byte)| *to = !byte),
         }
+    }
+    if operator == And {
+        result[shortest..].fill(0);
     }
     let destination = key_at(args, keyspace, 2);
     if result.is_empty() {

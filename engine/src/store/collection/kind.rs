@@ -10,7 +10,7 @@ pub enum Unfit {
     WrongType,
     /// It would be a new collection, of which some member could keep no copy.
     #[error(
-        "ERR a member of the cluster runs a version that has no hashes, lists or sets. Nothing \
+        "ERR a member of the cluster runs a version that has no collections or bitmaps. Nothing \
          was changed; upgrade every node first."
     )]
     OldMember,
