@@ -3,6 +3,7 @@
 mod databases;
 mod gathering;
 mod scripts;
+mod streams;
 mod tools;
 
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::groups::{self, Asker};
 use super::id::Id;
 use super::layout::{Group, Pending, Stream, Writer, alter};
 use super::pending::idle_ms;
-use super::room::{ITEM_BYTES, Room, write_delivered};
+use super::room::{Room, write_delivered};
 use crate::command::bad_argument::streams::{BadStream, echoed};
 use crate::command::bad_argument::{BadArgument, integer};
 use crate::command::collections::arguments::{is, natural};
@@ -81,9 +81,9 @@ impl<'a> Claim<'a> {
         ids: &[Id],
         reply: &mut Reply<'_>,
     ) -> Result<Vec<Id>, BadArgument> {
-        let mut room = Room::to_deliver(reply);
+        let mut room = Room::to_deliver(reply, self.asker);
         if self.tells_only_ids {
-            room.take(ITEM_BYTES * ids.len())?;
+            room.take_ids(ids.len())?;
         } else {
             ids.iter().try_for_each(|id| room.take_entry(stream.read(), *id))?;
         }

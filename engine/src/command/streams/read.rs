@@ -21,7 +21,7 @@ const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";
 struct Request<'a> {
     asker: Option<Asker<'a>>,
     count: usize,
-    acknowledges: bool,
+    keeps_pending: bool,
     /// Each with the id behind which it is read.
     streams: Vec<(Key<'a>, Id)>,
 }
@@ -29,7 +29,7 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn parse(call: &mut Call<'a, '_, '_>, in_group: bool) -> Result<Self, BadArgument> {
         let mut request =
-            Self { asker: None, count: usize::MAX, acknowledges: true, streams: Vec::new() };
+            Self { asker: None, count: usize::MAX, keeps_pending: true, streams: Vec::new() };
         let first = request.take_options(call, in_group)?;
         let words = call.args.len() - first;
         match (words % 2, in_group) {
@@ -78,7 +78,7 @@ impl<'a> Request<'a> {
                 (self.asker, at) = (Some(Asker::at(call, at + 1)?), at + 3);
             } else if has("noack", 0) {
                 allow("NOACK")?;
-                (self.acknowledges, at) = (false, at + 1);
+                (self.keeps_pending, at) = (false, at + 1);
             } else {
                 return Err(BadArgument::Syntax);
             }
@@ -104,9 +104,9 @@ pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 /// Delivers as many entries as the reply has room for, and fails only if that is none.
 pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let Request { asker, count, acknowledges, streams } = Request::parse(call, true)?;
+    let Request { asker, count, keeps_pending, streams } = Request::parse(call, true)?;
     let asker = asker.ok_or(BadStream::GroupNotNamed)?;
-    let (mut parts, mut room) = (Parts::default(), Room::to_deliver(call.reply));
+    let (mut parts, mut room) = (Parts::default(), Room::to_deliver(call.reply, asker));
     room.take(streams.iter().map(|(key, _)| ITEM_BYTES + key.bytes.len()).sum())?;
     for (key, id) in streams {
         let stream = Stream::at(call.keyspace, key)?;
@@ -132,7 +132,7 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
             _ if ids.is_empty() => asker.note(stream, false),
             NEW => {
                 advance(stream, group, &ids);
-                deliver(stream, asker, if acknowledges { &ids } else { &[] });
+                deliver(stream, asker, if keeps_pending { &ids } else { &[] });
             }
             _ => deliver_again(stream, asker, &ids),
         })?;

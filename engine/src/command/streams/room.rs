@@ -2,6 +2,7 @@
 
 use piccolo_schema::limits::COMMAND_BYTES_MAX;
 
+use super::groups::Asker;
 use super::id::Id;
 use super::layout::{Entry, Stream};
 use crate::command::bad_argument::streams::BadStream;
@@ -16,18 +17,25 @@ pub(super) const ITEM_BYTES: usize = 112;
 pub(super) struct Room {
     all: usize,
     left: usize,
+    /// What each entry that is delivered counts for beside its fields.
+    delivery_bytes: usize,
 }
 
 impl Room {
     pub(super) fn to_read(reply: &Reply<'_>) -> Self {
         let all = reply.room(REPLY_BYTES_MAX);
-        Self { all, left: all }
+        Self { all, left: all, delivery_bytes: 0 }
     }
 
-    /// The reply to a write has to fit a frame between nodes, or it would be lost.
-    pub(super) fn to_deliver(reply: &Reply<'_>) -> Self {
+    /// The reply to a write has to fit a frame between nodes, or it would be lost. So has the
+    /// change, in which each pending entry repeats both names, and it must not take seconds.
+    pub(super) fn to_deliver(reply: &Reply<'_>, asker: Asker<'_>) -> Self {
         let all = reply.room(COMMAND_BYTES_MAX);
-        Self { all, left: all }
+        Self {
+            all,
+            left: all,
+            delivery_bytes: 8 * (ITEM_BYTES + asker.group.len() + asker.consumer.len()),
+        }
     }
 
     pub(super) fn take(&mut self, bytes: usize) -> Outcome {
@@ -35,9 +43,14 @@ impl Room {
         Ok(())
     }
 
+    /// Takes what so many entries need that are delivered without their fields.
+    pub(super) fn take_ids(&mut self, count: usize) -> Outcome {
+        self.take(self.delivery_bytes * count)
+    }
+
     /// Takes what [`write_delivered`] needs.
     pub(super) fn take_entry(&mut self, stream: Stream<'_>, id: Id) -> Outcome {
-        self.take(ITEM_BYTES + stream.entry(id).map_or(0, |entry| bytes_of(entry.fields)))
+        self.take(self.delivery_bytes + stream.entry(id).map_or(0, |entry| bytes_of(entry.fields)))
     }
 
     /// Begins an array of items whose names or fields have these lengths.
