@@ -217,6 +217,21 @@ fn a_directory_of_the_first_format_opens_whole() {
     assert!(contents(&mut start(&mut node)) == wanted);
 }
 
+/// It never changes either.
+#[test]
+fn a_stream_of_the_third_format_opens_with_its_group() {
+    let mut node = node_on(&unpacked("format-3-stream").join("data"), "everysec");
+    let mut client = start(&mut node);
+    assert_eq!(say(&mut client, "XLEN jobs"), Reply::Integer(299));
+    for (behind, id, field) in [("0", "2-0", "2"), (">", "4-0", "4")] {
+        let read = say(&mut client, &format!("XREADGROUP GROUP g c COUNT 1 STREAMS jobs {behind}"));
+        let named = |name: &str, rest| Reply::Array(vec![Reply::bulk(name.as_bytes()), rest]);
+        let entry = named(id, named("n", Reply::bulk(field.as_bytes())));
+        assert_eq!(read, Reply::Array(vec![named("jobs", Reply::Array(vec![entry]))]));
+    }
+    assert!(say(&mut client, "XADD jobs 300-0 n again").text().contains("equal or smaller"));
+}
+
 /// Collections of each kind and form, in images and in changes behind them. It never changes:
 /// every later version has to open it whole.
 #[test]
