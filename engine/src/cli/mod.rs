@@ -90,8 +90,8 @@ pub enum Command {
     Recover(recover::RecoverFlags),
     /// Copy the keys of Redis or Valkey, from an RDB file or a running server
     ///
-    /// Strings are copied with their times to live, and replace keys of the same names. Keys of
-    /// other types and databases are counted and left out. The source is only read.
+    /// Strings, hashes, lists, sets and sorted sets are copied with their times to live, and
+    /// replace keys of the same names. Streams are counted and left out. The source is only read.
     Import(import::ImportFlags),
     /// Completions and man pages.
     #[command(flatten)]

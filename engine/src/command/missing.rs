@@ -6,7 +6,7 @@ const OTHER_TYPE: &str = "Values are strings, hashes, lists, sets, sorted sets a
 /// The commands of Redis 7.0 that there are not, by the group that Redis has them in, and what a
 /// client that calls one is told beside.
 pub(super) const MISSING: &[(&str, &str, &str)] = &[
-    ("generic", "dump migrate restore", "See the commands that there are: COMMAND LIST"),
+    ("generic", "dump migrate restore", "See `piccolo import` and `piccolo backup`"),
     (
         "geo",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \

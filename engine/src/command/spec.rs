@@ -319,12 +319,12 @@ impl Command {
             )
     }
 
-    /// Whether a version without collections does not know it.
+    /// Whether it is on the elements or the bits of a value. Old versions know none of these.
     pub fn is_on_collections(&self) -> bool {
-        matches!(self.group, Group::Hash | Group::List | Group::Set | Group::SortedSet)
+        use Group::{Bitmap, Hash, List, Set, SortedSet, Stream};
+        matches!(self.group, Bitmap | Hash | List | Set | SortedSet | Stream)
             || self.sorts()
             || self.name.starts_with("gather.")
-            || matches!(self.group, Group::Bitmap | Group::Stream)
     }
 
     /// Whether it is SORT or its sibling, which belong to several types.

@@ -82,7 +82,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ended => write!(out, "that had ended"),
-            Self::Type(name) => write!(out, "of type {name}: Piccolo does not have it"),
+            Self::Type(name) => write!(out, "of type {name}: the import does not carry that type"),
             Self::Dropped => write!(out, "that the target evicted or lost while half written"),
             Self::TooLong(bytes) => write!(
                 out,
