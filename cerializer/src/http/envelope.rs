@@ -252,18 +252,18 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn any_value_gives_json_that_tells_it(key: Vec<u8>, value: Vec<u8>, version: u64) {
-                let text = write(&key, &value, &facts(version, None));
-                prop_assert!(text.len() <= bytes_max(&key, &value, b""));
-    prop_assert!(bytes_max(&key, &value, b"a") <= bytes_worst(&key, &value, b"a"));
-                let read: serde_json::Value = serde_json::from_slice(&text).unwrap();
-                let shown = read["value"].as_str().unwrap();
-                if read["encoding"] == "utf-8" {
-                    prop_assert_eq!(shown.as_bytes(), &value);
-                } else {
-                    prop_assert_eq!(shown, base64::encode(&value));
-                }
+        #[test]
+        fn any_value_gives_json_that_tells_it(key: Vec<u8>, value: Vec<u8>, version: u64) {
+            let text = write(&key, &value, &facts(version, None));
+            prop_assert!(text.len() <= bytes_max(&key, &value, b""));
+            prop_assert!(bytes_max(&key, &value, b"a") <= bytes_worst(&key, &value, b"a"));
+            let read: serde_json::Value = serde_json::from_slice(&text).unwrap();
+            let shown = read["value"].as_str().unwrap();
+            if read["encoding"] == "utf-8" {
+                prop_assert_eq!(shown.as_bytes(), &value);
+            } else {
+                prop_assert_eq!(shown, base64::encode(&value));
             }
         }
+    }
 }
