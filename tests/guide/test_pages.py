@@ -101,3 +101,18 @@ def test_the_last_node_goes_on_after_recover(reader):
     reader.awaits("piccolo members --admin 127.0.0.1:7013 | grep dead")
     reader.awaits(f"{recover} --yes")
     reader.awaits("redis-cli -e -p 7010 DBSIZE")
+
+
+def test_collections_and_streams_answer_as_their_pages_show(reader):
+    def replies(page):
+        (block,) = examples(page)
+        commands = re.split(r"\n|  +", block)
+        return [reader.types(f"echo '{one}' | redis-cli -p 7379").split() for one in commands]
+
+    reader.starts("piccolo serve --create")
+    board = ["ada", "120", "alan", "95"]
+    assert replies("collections.md") == [["2"], ["2"], ["2"], ["job1"], ["2"], [], ["2"], board]
+    created, [added], read, *rest = replies("streams.md")
+    assert (created, read) == (["OK"], ["jobs", added, "mail", "ada@example.org"])
+    # The id in the page is another, and nothing has been pending for a minute.
+    assert rest == [["0"], ["0-0"]]
