@@ -3,6 +3,8 @@
 pub(crate) mod inbox;
 pub(crate) mod outbox;
 
+use std::collections::VecDeque;
+
 use slab::Slab;
 
 /// Names one connection of a shard for ever: its place and how often that was used before.
@@ -39,8 +41,9 @@ pub(crate) struct Streams<T> {
     party: Party,
     slab: Slab<Occupant<T>>,
     generation: u32,
-    /// With something to send, or to close.
-    dirty: Vec<StreamKey>,
+    /// With something to send, or to close. First come, first written: a program with several
+    /// connections may count on hearing that it has got a lock before it hears that it has not.
+    dirty: VecDeque<StreamKey>,
 }
 
 #[derive(Debug)]
@@ -52,7 +55,7 @@ struct Occupant<T> {
 
 impl<T> Streams<T> {
     pub(crate) fn new(party: Party) -> Self {
-        Self { party, slab: Slab::new(), generation: 0, dirty: Vec::new() }
+        Self { party, slab: Slab::new(), generation: 0, dirty: VecDeque::new() }
     }
 
     /// Adds the connection that `make` makes for its key.
@@ -95,7 +98,7 @@ impl<T> Streams<T> {
         let found = self.slab.get_mut(key.place()).filter(|found| found.key == key)?;
         if !found.is_dirty {
             found.is_dirty = true;
-            self.dirty.push(key);
+            self.dirty.push_back(key);
         }
         Some(&mut found.stream)
     }
@@ -103,7 +106,7 @@ impl<T> Streams<T> {
     /// One that was marked dirty, and itself unless it is gone since.
     #[inline]
     pub(crate) fn pop_dirty(&mut self) -> Option<(StreamKey, Option<&mut T>)> {
-        let key = self.dirty.pop()?;
+        let key = self.dirty.pop_front()?;
         let found = self.slab.get_mut(key.place()).filter(|found| found.key == key);
         let stream = found.map(|found| {
             found.is_dirty = false;
@@ -116,6 +119,17 @@ impl<T> Streams<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_are_written_to_in_the_order_of_their_replies() {
+        let mut clients = Streams::new(Party::Client);
+        let [a, b, c] = [(); 3].map(|()| clients.open(|_| ()));
+        for key in [b, a, b, c] {
+            clients.mark_dirty(key);
+        }
+        let written: Vec<_> = std::iter::from_fn(|| Some(clients.pop_dirty()?.0)).collect();
+        assert_eq!(written, [b, a, c]);
+    }
 
     #[test]
     fn a_key_names_one_connection_of_one_party_for_ever() {
