@@ -14,6 +14,7 @@ Installs from PyPI and npm into --folder. PHP is Debian's: see `tools` in tests/
 """
 
 import argparse
+import contextlib
 import functools
 import os
 import subprocess
@@ -26,6 +27,7 @@ from xml.etree import ElementTree
 from goals import Goals
 from nodes import cluster, joining, redis_server, settle, until
 from packages import install
+from resp import Refused
 
 PROGRAMS = Path(__file__).resolve().parents[1] / "clients/applications"
 # Each package, and what pytest is told to run of its source.
@@ -134,13 +136,19 @@ def leave(args, node):
     subprocess.run(command, check=True, stdout=subprocess.PIPE)
 
 
+def is_flushed(node):
+    """A node may be killed amid it."""
+    with contextlib.suppress(Refused):
+        return node.connect().call("FLUSHALL")
+
+
 def suite_through_changes(args, python, package, nodes, goals):
     first, leaver, victim = nodes
     tree, killed = source(python, package, args.folder), threading.Event()
     due = passing_on_redis(python, tree, package)
 
     def run(tests, *more):
-        first.connect().call("FLUSHALL")
+        assert until(30, lambda: is_flushed(first))
         ours = outcomes(python, tree, [*SUITES[package], *more], first.ports["client"])
         return wrong_of(tests, ours)
 

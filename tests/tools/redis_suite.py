@@ -72,6 +72,8 @@ DIFFERENCES = {
     "`BY` and `GET` stay in the slot of the key": "SORT BY <constant> with GET gets ordered",
     "Scores are written in the fewest digits": "ZM?SCORE - (listpack|skiplist)",
     "`~` trims exactly": "XADD with LIMIT delete entries no more|XTRIM with MAXLEN option basic",
+    # It reads rdb_changes_since_last_save.
+    "no fields of what is not here": "SETBIT/BITFIELD only increase dirty",
     "`qbuf` is what waits": "query buffer resized correctly",
 }
 
