@@ -116,7 +116,7 @@ def suites(args, python, nodes, goals):
 
 def run_examples(python, port):
     """Whether each has found its results right."""
-    programs = {"with_fastapi.py": python, "with_node.js": "node"}
+    programs = {"with_fastapi.py": python, "with_node.js": "node", "with_flexible.js": "node"}
     programs |= {"with_laravel.php": "php", "with_symfony.php": "php"}
     return {
         name: subprocess.run([runs, PROGRAMS / name, str(port)], timeout=120).returncode == 0

@@ -1,4 +1,4 @@
-// node-redlock, rate-limit-redis and rate-limiter-flexible let in as many as they should. Takes a port.
+// node-redlock and rate-limit-redis let in as many as they should. Takes a port.
 
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
@@ -6,8 +6,7 @@ const express = require("express");
 const { rateLimit } = require("express-rate-limit");
 const Redis = require("ioredis");
 const { RedisStore } = require("rate-limit-redis");
-const { RateLimiterRedis } = require("rate-limiter-flexible");
-const { createClient } = require("redis");
+
 const Redlock = require("redlock");
 
 const url = `redis://127.0.0.1:${process.argv[2]}/1`;
@@ -33,24 +32,11 @@ async function rateLimitRedis(client) {
   }
 }
 
-async function rateLimiterFlexible(options) {
-  const limiter = new RateLimiterRedis({ ...options, points: 10, duration: 600 });
-  const tries = await Promise.allSettled(Array.from({ length: 30 }, () => limiter.consume(name)));
-  assert.equal(tries.filter(({ status }) => status === "fulfilled").length, 10);
-  assert.equal((await limiter.reward(name, 25)).remainingPoints, 5);
-  assert.equal((await limiter.penalty(name, 2)).consumedPoints, 7);
-  await limiter.block(name, 6000);
-  assert((await limiter.get(name)).msBeforeNext > 600_000);
-  assert(await limiter.delete(name));
-  assert.equal(await limiter.get(name), null);
-}
-
 async function main() {
   const client = new Redis(url);
   await redlock(client);
   await rateLimitRedis(client);
-  await rateLimiterFlexible({ storeClient: client });
-  await rateLimiterFlexible({ storeClient: await createClient({ url }).connect(), useRedisPackage: true });
+  
   process.exit(0);
 }
 
