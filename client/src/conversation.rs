@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{DATABASES, FLAT_READS};
+use piccolo_schema::framing;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::kv::{
     self, Answer, Entry, Item, Malformed, Op, PROTOCOL, Reason, Reply, Request, RequestBatch, Set,
@@ -213,7 +214,8 @@ impl Conversation {
     /// # Errors
     ///
     /// Nothing was asked, and why.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "to move the request costs more than to write it")]
+    #[inline(always)]
     pub fn ask(&mut self, key: &[u8], op: Op<'_>) -> Result<u64, Unasked> {
         let bytes = key.len() + self.check(key, &op)?;
         if self.owing > 0 {
@@ -298,19 +300,33 @@ impl Conversation {
     /// The conversation is over.
     pub fn received(
         &mut self,
-        mut bytes: &[u8],
+        bytes: &[u8],
         mut take: impl FnMut(Event<'_>),
+    ) -> Result<(), Broken> {
+        // Only what completes a frame that has begun needs to be copied.
+        let begun = framing::frame_bytes(&self.inbox).ok().flatten().unwrap_or(0);
+        let (end, rest) = bytes.split_at(begun.saturating_sub(self.inbox.len()).min(bytes.len()));
+        [end, rest]
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .try_for_each(|part| self.take_in(part, &mut take))
+    }
+
+    fn take_in(
+        &mut self,
+        mut bytes: &[u8],
+        take: &mut impl FnMut(Event<'_>),
     ) -> Result<(), Broken> {
         if self.inbox.is_empty() {
             // Most of what comes is whole: it is read where it lies.
-            let used = self.consume(bytes, &mut take)?;
+            let used = self.consume(bytes, take)?;
             bytes = &bytes[used..];
             self.inbox.extend_from_slice(bytes);
             return Ok(());
         }
         self.inbox.extend_from_slice(bytes);
         let mut inbox = std::mem::take(&mut self.inbox);
-        let used = self.consume(&inbox, &mut take)?;
+        let used = self.consume(&inbox, take)?;
         inbox.drain(..used);
         if inbox.is_empty() {
             inbox.shrink_to(BUFFER_BYTES_KEPT);
@@ -425,7 +441,7 @@ impl Conversation {
         value: Option<&[u8]>,
         take: &mut impl FnMut(Event<'_>),
     ) -> Result<(), Broken> {
-        let Reply { id, answer } = reply;
+        let id = reply.id;
         match self.waiting.pop_front() {
             Some(waiting) if waiting.id == id => self.waiting_bytes -= waiting.bytes,
             Some(waiting) => {
@@ -434,19 +450,19 @@ impl Conversation {
             }
             None => return Err(Broken::OutOfPlace("an answer to nothing")),
         }
-        if let Answer::Entry(entry) = &answer
-            && let Some(Value::Behind(bytes)) = entry.value
-        {
-            let Some(value) = value else {
-                self.incoming = Some((id, bytes as usize));
-                take(Event::Answer { id, answer });
-                return Ok(());
-            };
-            let answer = Answer::Entry(Entry { value: Some(Value::Here(value)), ..*entry });
-            take(Event::Answer { id, answer });
+        let Answer::Entry(entry) = &reply.answer else {
+            take(Event::Answer { id, answer: reply.answer });
             return Ok(());
-        }
-        take(Event::Answer { id, answer });
+        };
+        let value = match (entry.value, value) {
+            (Some(Value::Here(value)), _) | (Some(_), Some(value)) => Some(Value::Here(value)),
+            (Some(Value::Behind(bytes)), None) => {
+                self.incoming = Some((id, bytes as usize));
+                Some(Value::Behind(bytes))
+            }
+            (None, _) => None,
+        };
+        take(Event::Answer { id, answer: Answer::Entry(Entry { value, ..*entry }) });
         Ok(())
     }
 }

@@ -56,7 +56,8 @@ impl RequestBatch {
 
     /// Adds a request. Its texts are copied; a long one goes to `stream` at once, behind
     /// everything gathered, and so does what is gathered when a frame is full.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "most of it falls away for a get")]
+    #[inline(always)]
     pub fn push(&mut self, request: &Request<'_>, stream: &mut Vec<u8>) {
         let is_flat = self.run.takes(matches!(request.op, Op::Get(_)));
         let (true, Op::Get(kind)) = (is_flat, &request.op) else {
@@ -68,6 +69,7 @@ impl RequestBatch {
         self.run.push(request.id, self.database, request.key, *kind);
     }
 
+    #[inline(never)]
     fn push_head(&mut self, request: &Request<'_>, stream: &mut Vec<u8>) {
         let bytes = request_bytes(request);
         if !self.run.is_empty() || self.texts.is_full(bytes, self.heads.len()) {
@@ -139,7 +141,8 @@ impl ReplyBatch {
 
     /// Adds a reply. Its texts are copied; a long one goes to `stream` at once, behind everything
     /// gathered, and so does what is gathered when a frame is full.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "most of it falls away for an entry")]
+    #[inline(always)]
     pub fn push(&mut self, reply: &Reply<'_>, stream: &mut Vec<u8>) {
         if !self.run.takes(flat::fits(&reply.answer)) {
             return self.push_head(reply, stream);
@@ -150,6 +153,7 @@ impl ReplyBatch {
         self.run.push(reply);
     }
 
+    #[inline(never)]
     fn push_head(&mut self, reply: &Reply<'_>, stream: &mut Vec<u8>) {
         let bytes = reply_bytes(reply);
         if !self.run.is_empty() || self.texts.is_full(bytes, self.heads.len()) {

@@ -3,7 +3,6 @@
 
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::slot_message::{Body, ChangeKind, SlotMessage};
 
 use super::Slots;
@@ -65,16 +64,13 @@ impl Slots {
         self.scratch.keep_spans(spans);
     }
 
-    /// Begins to fetch what a key needs, if its slot is one of this shard. Returns how many keys
-    /// are expected.
-    pub(crate) fn expect_key(&mut self, context: &Context, key: &[u8]) -> usize {
-        let slot = slot_of(key);
+    /// Begins to fetch what a key needs, if its slot is one of this shard. #[inline]
+    pub(crate) fn expect_key(&mut self, context: &Context, slot: Slot, hash: u64) {
         if self.shard_of(slot) == context.index {
             let place = self.place(slot);
             self.seats[place].prefetch_itself();
-            self.scratch.expected.push((place, context.hasher.hash(key)));
+            self.scratch.expected.push((place, hash));
         }
-        self.scratch.expected.len()
     }
 
     /// Goes on to buckets, replicas and entries, once the first of that work is to be done.

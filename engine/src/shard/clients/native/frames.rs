@@ -10,7 +10,7 @@ use piccolo_schema::limits::{
 use piccolo_schema::watch::Poll;
 use piccolo_schema::{framing, kv};
 
-use super::get::look_ahead;
+use super::get::SEVERAL_BYTES;
 use crate::shard::around::Around;
 use crate::shard::clients::Clients;
 use crate::shard::clients::connection::Connection;
@@ -138,10 +138,14 @@ impl Clients {
         around: &mut Around,
         key: StreamKey,
         (head, value): (&[u8], &[u8]),
-        first: u32,
+        mut first: u32,
         room: &mut usize,
     ) -> Result<Option<u32>, Fault> {
-        look_ahead(slots, &around.context, head, first);
+        if head.len() >= SEVERAL_BYTES {
+            let next = self.get_while_here(slots, &mut around.context, key, (head, first), room)?;
+            let Some(next) = next else { return Ok(None) };
+            first = next;
+        }
         let mut fault = None;
         let rest = kv::read_in(head, first, |database, item| {
             if *room == 0 {

@@ -2,11 +2,15 @@
 
 use std::sync::LazyLock;
 
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv;
-use piccolo_schema::kv::{Answer, Entry, GetKind, Request, Value};
+use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Request, Value};
 
 use super::state::number_of;
 use crate::shard::clients::Clients;
+use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::stream::StreamKey;
@@ -19,11 +23,25 @@ static NUMBER: LazyLock<u16> = LazyLock::new(|| number_of(NAME));
 
 /// Bytes of a frame from which on it has several requests, or a long value. Looking ahead costs
 /// more than it gains for one.
-const SEVERAL_BYTES: usize = 256;
+pub(super) const SEVERAL_BYTES: usize = 256;
 
 /// Requests that are looked at ahead at most: what the first needs must not be gone from the caches
 /// when the last is fetched.
 const AHEAD_MAX: usize = 128;
+
+/// What is computed of a key, once.
+#[derive(Clone, Copy, Default)]
+struct Digest {
+    slot: Slot,
+    hash: u64,
+}
+
+impl Digest {
+    #[inline]
+    fn of(context: &Context, key: &[u8]) -> Self {
+        Self { slot: slot_of(key), hash: context.hasher.hash(key) }
+    }
+}
 
 impl Clients {
     /// Answers a GET if nothing is waited for before it, its slot needs no more care, and what
@@ -37,39 +55,117 @@ impl Clients {
         kind: GetKind,
     ) -> bool {
         let session = self.connections.session(key).filter(|session| session.replies.is_empty());
-        let database = session.as_ref().map(|session| session.database);
-        let place =
-            database.and_then(|of| slots.plain_place(context, of.home(request.key), of, false));
-        let (Some(session), Some(place)) = (session, place) else { return false };
-        let seat = &mut slots.seats[place];
-        let hash = context.hasher.hash(request.key);
-        if context.memory.policy.counts_uses() {
-            seat.table
-                .change_uncounted(session.database, |table| table.count_use(hash, request.key));
-        }
-        let entry = seat.table.open.get(hash, request.key);
-        let answer = match entry {
-            None => Answer::Absent,
-            Some(entry) if entry.is_collection => return false,
-            Some(entry) if entry.expires.is_some_and(|at| at <= context.now.wall) => return false,
-            Some(entry) => Answer::Entry(told(&entry, kind)),
+        let Some(session) = session else { return false };
+        let sought = (request.key, Digest::of(context, request.key));
+        let Some(answer) = look_up(slots, context, session.database, sought, kind) else {
+            return false;
         };
-        let lookups = &mut context.counters.lookups;
-        *if entry.is_some() { &mut lookups.hits } else { &mut lookups.misses } += 1;
-        context.counters.calls.count_ok(*NUMBER);
         session.last_command = NAME;
         self.say_at_once(key, request.id, answer);
         true
     }
+
+    /// Answers the items of a frame from `first` on, while each is such a GET and there is `room`.
+    /// Returns the next.
+    pub(super) fn get_while_here(
+        &mut self,
+        slots: &mut Slots,
+        context: &mut Context,
+        key: StreamKey,
+        (frame, mut first): (&[u8], u32),
+        room: &mut usize,
+    ) -> Result<Option<u32>, Malformed> {
+        let mut digests = [Digest::default(); AHEAD_MAX];
+        loop {
+            let seen = look_ahead(slots, context, frame, first, &mut digests);
+            match self.get_seen(slots, context, key, (frame, first), &digests[..seen], room)? {
+                Some(next) if next == first + AHEAD_MAX as u32 && *room > 0 => first = next,
+                next => return Ok(next),
+            }
+        }
+    }
+
+    /// The same for as many as have `digests`.
+    fn get_seen(
+        &mut self,
+        slots: &mut Slots,
+        context: &mut Context,
+        key: StreamKey,
+        (frame, first): (&[u8], u32),
+        digests: &[Digest],
+        room: &mut usize,
+    ) -> Result<Option<u32>, Malformed> {
+        let is_admitted = self.admits_request(key, false);
+        let stream = self.connections.get_mut(key);
+        let stream = stream.filter(|stream| is_admitted && stream.session.replies.is_empty());
+        let Some(Connection { outbox, session, .. }) = stream else { return Ok(Some(first)) };
+        let Some(native) = session.native.as_mut().filter(|native| native.greeted) else {
+            return Ok(Some(first));
+        };
+        let mut digests = digests.iter().take(*room);
+        let next = kv::read_in(frame, first, |database, item| {
+            let Item::Request(Request { id, key, op: Op::Get(kind) }) = item else { return false };
+            let Some(&digest) = digests.next().filter(|_| !outbox.is_full()) else { return false };
+            let Some(answer) = look_up(slots, context, database, (key, digest), kind) else {
+                return false;
+            };
+            native.batch.push(&Reply { id, answer }, &mut outbox.bytes);
+            (session.database, session.last_command) = (database, NAME);
+            context.counters.commands += 1;
+            *room -= 1;
+            true
+        });
+        self.list_native(key);
+        next
+    }
+}
+
+/// What a GET finds, which is counted; `None` if it has to go the way of other requests.
+#[expect(clippy::inline_always, reason = "to move the answer costs as much as to find it")]
+#[inline(always)]
+fn look_up<'a>(
+    slots: &'a mut Slots,
+    context: &mut Context,
+    database: Database,
+    (key, Digest { slot, hash }): (&[u8], Digest),
+    kind: GetKind,
+) -> Option<Answer<'a>> {
+    let place = slots.plain_place(context, database.slot().unwrap_or(slot), database, false)?;
+    let seat = &mut slots.seats[place];
+    if context.memory.policy.counts_uses() {
+        seat.table.change_uncounted(database, |table| table.count_use(hash, key));
+    }
+    let entry = seat.table.open.get(hash, key);
+    let has_ended =
+        |entry: store::Entry<'_>| entry.expires.is_some_and(|at| at <= context.now.wall);
+    if entry.is_some_and(|entry| entry.is_collection || has_ended(entry)) {
+        return None;
+    }
+    let lookups = &mut context.counters.lookups;
+    *if entry.is_some() { &mut lookups.hits } else { &mut lookups.misses } += 1;
+    context.counters.calls.count_ok(*NUMBER);
+    Some(entry.map_or(Answer::Absent, |entry| Answer::Entry(told(&entry, kind))))
 }
 
 /// Asks the processor for what the requests of a frame need, from the one at index `first` on.
-pub(super) fn look_ahead(slots: &mut Slots, context: &Context, frame: &[u8], first: u32) {
-    if frame.len() < SEVERAL_BYTES {
-        return;
-    }
-    kv::read_keys(frame, first, |key| slots.expect_key(context, key) < AHEAD_MAX);
+/// Returns how many of `digests` it has filled.
+fn look_ahead(
+    slots: &mut Slots,
+    context: &Context,
+    frame: &[u8],
+    first: u32,
+    digests: &mut [Digest; AHEAD_MAX],
+) -> usize {
+    let mut seen = 0;
+    kv::read_keys(frame, first, |key| {
+        let digest = Digest::of(context, key);
+        slots.expect_key(context, digest.slot, digest.hash);
+        digests[seen] = digest;
+        seen += 1;
+        seen < AHEAD_MAX
+    });
     slots.prefetch_expected();
+    seen
 }
 
 fn told<'a>(entry: &store::Entry<'a>, kind: GetKind) -> Entry<'a> {

@@ -26,20 +26,10 @@ impl Clients {
         request: &Request<'_>,
         value: &[u8],
     ) -> bool {
-        let crowded = self.requests.are_crowded();
-        let paused = self.pause;
-        let Some(stream) = self.connections.get_mut(key) else { return false };
-        let Connection { outbox, session, .. } = stream;
-        let unsent = outbox.unsent_bytes();
-        if session.pause != Pause::No || outbox.is_full() {
+        let is_admitted = self.admits_request(key, is_write(&request.op));
+        let Some(session) = self.connections.session(key).filter(|_| is_admitted) else {
             return false;
-        }
-        if paused.is_some_and(|paused| paused.holds_back_request(is_write(&request.op), session)) {
-            return false;
-        }
-        if !session.admits(unsent, crowded) {
-            return false;
-        }
+        };
         let taken = match request.op {
             Op::Scan(scan) => {
                 session.calling = Some(NATIVE_SCAN);
@@ -64,6 +54,17 @@ impl Clients {
         };
         around.context.counters.commands += u64::from(taken);
         taken
+    }
+
+    #[inline]
+    pub(super) fn admits_request(&mut self, key: StreamKey, writes: bool) -> bool {
+        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(key) else {
+            return false;
+        };
+        session.pause == Pause::No
+            && !outbox.is_full()
+            && !self.pause.is_some_and(|paused| paused.holds_back_request(writes, session))
+            && session.admits(outbox.unsent_bytes(), self.requests.are_crowded())
     }
 
     pub(super) fn take_keyed(
