@@ -87,6 +87,25 @@ def test_many_reads_say_what_single_ones_say(rest):
     assert rest.batch([*reads, op("incr", "n")])[:-1] == wanted
 
 
+def test_reads_of_many_clients_share_frames_and_are_not_mixed_up(rest):
+    databases = ["/v1", "/v1/db/1", "/v1/db/16"]
+    for path in databases:
+        puts = [op("put", f"k{at}", value=f"{path} {at}") for at in range(1000)]
+        assert set(statuses(rest.ask("POST", f"{path}/batch", {"ops": puts}).json["results"])) == {
+            201
+        }
+
+    def read(client):
+        path, numbers = databases[client % 3], range(client * 7, 1000)
+        answer = rest.ask("POST", f"{path}/batch", {"ops": [op("get", f"k{at}") for at in numbers]})
+        assert [one["value"] for one in answer.json["results"]] == [
+            f"{path} {at}" for at in numbers
+        ]
+
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(read, range(48)))
+
+
 def test_a_batch_with_a_senseless_item_does_nothing(rest):
     for items, named in [
         ([op("incr", "k", ttl_ms=5)], "ops[1]: this operation takes no ttl_ms"),

@@ -39,12 +39,14 @@ pub(super) struct Share<'a> {
 impl Share<'_> {
     /// Grows to `bytes`; what is small is free. It never waits, since those who hold a part each
     /// would wait for one another.
+    #[inline]
     pub(super) fn cover(&mut self, bytes: usize) -> Result<(), Problem> {
         let taken = self.taken.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let missing = bytes.saturating_sub(SMALL_BYTES_MAX as usize + taken);
-        if missing == 0 {
-            return Ok(());
-        }
+        if missing == 0 { Ok(()) } else { self.take(missing) }
+    }
+
+    fn take(&mut self, missing: usize) -> Result<(), Problem> {
         let more = Arc::clone(&self.budget.0).try_acquire_many_owned(missing as u32);
         let more = more.map_err(|_| Problem::new(Kind::Busy, "too much JSON is under way"))?;
         match &mut self.taken {

@@ -76,10 +76,8 @@ impl Service {
         if let Some(long) = operations.first().filter(|first| self.goes_alone(first)) {
             return Wave::alike(&operations[..1], Box::pin(self.alone(long)).await);
         }
-        let together = operations.iter().take(self.wave_weight_max);
-        let together = together.take_while(|next| !self.goes_alone(next)).count();
-        let wave = first_wave(&operations[..together], self.wave_weight_max);
-        let _room = match self.room_for(wave).await {
+        let (wave, weight) = self.first_wave(operations);
+        let _room = match self.room_for(wave, weight).await {
             Ok(room) => room,
             Err(busy) => return Wave::alike(wave, Err(busy)),
         };
@@ -87,15 +85,32 @@ impl Service {
         Wave { operations: wave, outcome: Outcome::OfEach(answers) }
     }
 
+    /// Those that go together with the first, and what they weigh.
+    fn first_wave<'a>(&self, operations: &'a [Operation<'a>]) -> (&'a [Operation<'a>], usize) {
+        let mut near = operations.iter().take(self.wave_weight_max);
+        let only_reads = near.all(|one| matches!(one.action, Action::Get));
+        let (mut keys, mut sum) = (BTreeSet::new(), 0);
+        for (at, next) in operations.iter().enumerate() {
+            let value_bytes = if only_reads { 0 } else { next.value_bytes() };
+            let weight = 1 + (next.key.len() + value_bytes) / WEIGHT_BYTES;
+            let belongs = only_reads || !self.goes_alone(next) && keys.insert(&*next.key);
+            if at > 0 && (!belongs || sum + weight > self.wave_weight_max) {
+                return (&operations[..at], sum);
+            }
+            sum += weight;
+        }
+        (operations, sum)
+    }
+
     /// A single operation waits no more than a GET does, whatever holds up the batches.
     async fn room_for(
         &self,
         wave: &[Operation<'_>],
+        weight: usize,
     ) -> Result<Option<SemaphorePermit<'_>>, Problem> {
         if wave.len() == 1 {
             return Ok(None);
         }
-        let weight: usize = wave.iter().map(weight).sum();
         let room = tokio::time::timeout(self.body_timeout, self.waves.acquire_many(weight as u32));
         room.await.map(Result::ok).map_err(|_| Problem::new(Kind::Busy, "too many batches wait"))
     }
@@ -172,21 +187,6 @@ impl Call for Operation<'_> {
     fn op(&self) -> Op<'_> {
         op(&self.action)
     }
-}
-
-fn first_wave<'a, 'b>(operations: &'a [Operation<'b>], weight_max: usize) -> &'a [Operation<'b>] {
-    let only_reads = operations.iter().all(|one| matches!(one.action, Action::Get));
-    let (mut keys, mut sum) = (BTreeSet::new(), 0);
-    let fitting = operations.iter().take_while(|next| {
-        let is_first = sum == 0;
-        sum += weight(next);
-        (is_first || sum <= weight_max) && (only_reads || keys.insert(&*next.key))
-    });
-    &operations[..fitting.count()]
-}
-
-fn weight(operation: &Operation<'_>) -> usize {
-    1 + (operation.key.len() + operation.value_bytes()) / WEIGHT_BYTES
 }
 
 #[inline]

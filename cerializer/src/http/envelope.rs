@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::verbatim::is_verbatim;
 use super::{base64, meta, tag};
 
 /// What belongs to a value.
@@ -59,12 +60,14 @@ pub fn write(key: &[u8], value: &[u8], facts: &Facts<'_>) -> Vec<u8> {
 
 /// Adds an envelope without its braces.
 pub fn append_fields(key: &[u8], value: &[u8], facts: &Facts<'_>, to: &mut Vec<u8>) {
-    text_field(r#""key":"#, key, to);
-    if is_verbatim(value) {
-        to.extend_from_slice(br#","value":""#);
+    if is_verbatim(key) && is_verbatim(value) {
+        to.extend_from_slice(br#""key":""#);
+        to.extend_from_slice(key);
+        to.extend_from_slice(br#"","value":""#);
         to.extend_from_slice(value);
         to.extend_from_slice(br#"","encoding":"utf-8""#);
     } else {
+        text_field(r#""key":"#, key, to);
         let value = Text::of(value);
         let (value, encoding) = match &value {
             Text::Plain(text) => (*text, "utf-8"),
@@ -87,9 +90,13 @@ pub fn around_base64(key: &[u8], facts: &Facts<'_>) -> (Vec<u8>, Vec<u8>) {
 }
 
 fn append_facts(facts: &Facts<'_>, to: &mut Vec<u8>) {
-    to.extend_from_slice(br#","version":"#);
-    to.extend_from_slice(&tag::quoted(facts.version));
-    field(r#","ttl_ms":"#, &facts.ttl_ms, to);
+    let digits_at = to.len() + r#","version":""#.len();
+    to.extend_from_slice(br#","version":"0123456789abcdef","ttl_ms":"#);
+    tag::write_digits(facts.version, &mut to[digits_at..]);
+    match facts.ttl_ms {
+        Some(ms) => append(&ms, to),
+        None => to.extend_from_slice(b"null"),
+    }
     if let Some(at) = facts.expires_at_ms {
         field(r#","expires_at_ms":"#, &at, to);
     }
@@ -127,29 +134,6 @@ fn verbatim_field(lead: &str, bytes: &[u8], to: &mut Vec<u8>) {
     to.push(b'"');
     to.extend_from_slice(bytes);
     to.push(b'"');
-}
-
-/// Whether it is ASCII that needs no escape. It looks at words, of which the last may overlap the
-/// one before, and never stops early, so that the compiler takes several at once.
-#[inline]
-fn is_verbatim(bytes: &[u8]) -> bool {
-    let marks = match bytes.last_chunk() {
-        Some(last) => bytes.as_chunks().0.iter().fold(mark(*last), |all, word| all | mark(*word)),
-        None => bytes.iter().fold(0, |all, byte| all | mark([*byte; 8])),
-    };
-    marks & each(0x80) == 0
-}
-
-/// Has the highest bit of a byte set if any byte is beyond ASCII, below a space, a quote or a
-/// backslash: only these have that bit, or make a subtraction borrow.
-fn mark(bytes: [u8; 8]) -> u64 {
-    let word = u64::from_ne_bytes(bytes);
-    let equal = |byte| (word ^ each(byte)).wrapping_sub(each(1));
-    word | word.wrapping_sub(each(b' ')) | equal(b'"') | equal(b'\\')
-}
-
-const fn each(byte: u8) -> u64 {
-    u64::from_ne_bytes([byte; 8])
 }
 
 /// Bytes that [`write()`] makes of a key, a value and its metadata at most.

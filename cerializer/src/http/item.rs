@@ -13,7 +13,7 @@ use super::long_value::LongValue;
 use super::operation::{Action, Operation, Put};
 use super::problem::Problem;
 use super::ttl::TTL_MS_MAX;
-use super::{base64, meta, tag};
+use super::{base64, meta, reads, tag};
 
 /// Operations of a batch at most.
 pub const BATCH_ITEMS_MAX: usize = 1000;
@@ -27,28 +27,20 @@ const LONG_BYTES: usize = 1 << 20;
 ///
 /// The first item that makes no sense.
 pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
+    reads::recognise(database, text, BATCH_ITEMS_MAX).map_or_else(|| parse(database, text), Ok)
+}
+
+fn parse(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
     if json::is_array(text) {
         return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
     }
-    if let Some(reads) = only_reads(database, text) {
-        return Ok(reads);
-    }
-    let batch: Batch<Item<'_>> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
+    let batch: Batch<'_> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
     let mut operations = Vec::with_capacity(batch.ops.0.len());
     for (at, item) in batch.ops.0.into_iter().enumerate() {
         let bad = |why| Problem::bad_request(format!("ops[{at}]: {why}"));
         operations.push(item.operation(database).map_err(bad)?);
     }
     Ok(operations)
-}
-
-/// The operations of a sound batch of nothing but `get`. It gives up at the first other item, and
-/// leaves it to [`Item`] to say what is wrong.
-fn only_reads(database: Database, text: &[u8]) -> Option<Vec<Operation<'_>>> {
-    let batch: Batch<Read<'_>> = serde_json::from_str(str::from_utf8(text).ok()?).ok()?;
-    let fit = batch.ops.0.iter().all(|read| read.key.0.len() <= KEY_BYTES_MAX);
-    let keys = batch.ops.0.into_iter().map(|Read { op: Get::Get, key }| key.into_bytes());
-    fit.then(|| keys.map(|key| Operation { database, key, action: Action::Get }).collect())
 }
 
 /// The write that a line of an import stands for.
@@ -99,23 +91,9 @@ pub(super) fn expiry(at_ms: Option<i64>, ttl_ms: Option<u64>) -> Result<Option<E
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct Batch<T> {
-    ops: AtMost<T, BATCH_ITEMS_MAX>,
-}
-
-/// The most common [`Item`], in a tenth of the memory: moving an item costs as much as parsing it.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Read<'a> {
-    op: Get,
+struct Batch<'a> {
     #[serde(borrow)]
-    key: Str<'a>,
-}
-
-#[derive(Deserialize)]
-#[serde(variant_identifier, rename_all = "lowercase")]
-enum Get {
-    Get,
+    ops: AtMost<Item<'a>, BATCH_ITEMS_MAX>,
 }
 
 /// An operation takes the fields that it understands out of this; one that is left is an error.
@@ -201,11 +179,11 @@ impl<'a> Item<'a> {
         matches!(self.encoding.take(), Some(Encoding::Base64))
     }
 
-    fn put(&mut self) -> Result<Put, String> {
+    fn put(&mut self) -> Result<Box<Put>, String> {
         let kind = self.content_type.take().map(|kind| kind.0).unwrap_or_default();
         let encoding = self.content_encoding.take().map(|encoding| encoding.0);
         let meta = meta::join(&kind, encoding.as_deref()).map_err(|error| error.to_string())?;
-        Ok(Put { expiry: self.expiry()?.unwrap_or_default(), meta })
+        Ok(Put { expiry: self.expiry()?.unwrap_or_default(), meta }.into())
     }
 
     fn expiry(&mut self) -> Result<Option<Expiry>, String> {
@@ -247,13 +225,47 @@ mod tests {
     use crate::http::envelope::{self, Facts};
     use proptest::prelude::*;
 
+    /// Batches of `get`; a space stands for any white space.
+    fn batches_of_reads() -> impl Strategy<Value = String> {
+        let (op, key) = (r#" "op" : "get" "#, r#" "key" : "[!#-Z\x7f-\xff]{0,20}" "#);
+        let item = format!(r" \{{({op},{key}|{key},{op})\}} ");
+        let batch = format!(r#" \{{ "ops" : \[{item}(,{item}){{0,2}}\] \}} "#);
+        proptest::string::string_regex(&batch.replace(' ', r"[ \t\r\n]{0,2}")).unwrap()
+    }
+
+    #[test]
+    fn reads_have_the_limits_of_other_batches() {
+        let is_taken = |items, key_bytes| {
+            let item = serde_json::json!({"op": "get", "key": "k".repeat(key_bytes)});
+            let text = serde_json::json!({"ops": vec![item; items]}).to_string();
+            batch(Database::FIRST, text.as_bytes()).is_ok()
+        };
+        assert!(is_taken(0, 1) && is_taken(BATCH_ITEMS_MAX, 1) && is_taken(1, KEY_BYTES_MAX));
+        assert!(!is_taken(BATCH_ITEMS_MAX + 1, 1) && !is_taken(1, KEY_BYTES_MAX + 1));
+    }
+
     proptest! {
+        #[test]
+        fn reads_are_recognised_as_they_would_be_parsed(
+            text in batches_of_reads(),
+            odd in prop::option::of(prop::sample::select(b"\"\\,:{}[] \x0c\0\xffg".as_slice())),
+        ) {
+            let (of, text) = (Database::FIRST, text.as_bytes());
+            prop_assert_eq!(reads::recognise(of, text, 3).map(Ok), Some(parse(of, text)));
+            for at in 0..text.len() {
+                let damaged = [&text[..at], odd.as_slice(), &text[at + 1..]].concat();
+                if let Some(reads) = reads::recognise(of, &damaged, 3) {
+                    prop_assert_eq!(Ok(reads), parse(of, &damaged));
+                }
+            }
+        }
+
         #[test]
         fn what_is_exported_is_imported_unchanged(key: Vec<u8>, value: Vec<u8>, meta: Vec<u8>) {
             let facts = Facts { version: 1, ttl_ms: Some(0), expires_at_ms: Some(7), meta: &meta };
             let text = envelope::write(&key, &value, &facts);
             let put = Put { expiry: Expiry::AtMs(7), meta: meta.into() };
-            let action = Action::Put(value.into(), put, Condition::Always);
+            let action = Action::Put(value.into(), put.into(), Condition::Always);
             let operation = Operation { database: Database::FIRST, key: key.into(), action };
             prop_assert_eq!(line(Database::FIRST, &text, false), Ok(operation));
         }

@@ -20,6 +20,8 @@
 //! * [`json`]: JSON that clients send.
 //! * [`operation`]: one thing to do with one key.
 //! * [`item`]: operations in JSON.
+//! * `reads`: a batch of nothing but `get`.
+//! * `verbatim`: bytes that need no escape in JSON.
 //! * [`collection`]: hashes, lists and sets in JSON.
 //! * [`long_value`]: a value in JSON that is decoded in pieces.
 //! * [`upstash`]: Redis commands in JSON.
@@ -46,8 +48,10 @@ pub mod percent;
 pub mod problem;
 pub mod query;
 pub mod range;
+mod reads;
 pub mod reply;
 pub mod route;
 pub mod tag;
 pub mod ttl;
 pub mod upstash;
+mod verbatim;

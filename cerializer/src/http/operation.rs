@@ -31,9 +31,9 @@ pub enum Action<'a> {
     /// Reads and deletes.
     GetDelete(Condition),
     /// Stores a value.
-    Put(Cow<'a, [u8]>, Put, Condition),
+    Put(Cow<'a, [u8]>, Box<Put>, Condition),
     /// Stores a value that is too long to be copied.
-    PutLong(Box<LongValue<'a>>, Put, Condition),
+    PutLong(Box<LongValue<'a>>, Box<Put>, Condition),
     /// Deletes.
     Delete(Condition),
     /// Adds to a whole number.

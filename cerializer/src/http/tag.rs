@@ -102,10 +102,16 @@ pub fn value(version: u64) -> HeaderValue {
 /// The digits of `version` in quotes: a tag, and a string of JSON.
 pub fn quoted(version: u64) -> [u8; TAG_BYTES] {
     let mut text = [b'"'; TAG_BYTES];
-    for (digits, byte) in text[1..].as_chunks_mut().0.iter_mut().zip(version.to_be_bytes()) {
+    write_digits(version, &mut text[1..]);
+    text
+}
+
+/// Writes the 16 digits of `version` over the start of `text`.
+#[inline]
+pub(super) fn write_digits(version: u64, text: &mut [u8]) {
+    for (digits, byte) in text[..16].as_chunks_mut().0.iter_mut().zip(version.to_be_bytes()) {
         *digits = HEX[usize::from(byte)];
     }
-    text
 }
 
 /// `version` as JSON and messages have it: without the quotes.

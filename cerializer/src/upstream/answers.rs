@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 
+use piccolo_schema::ids::Slot;
 use piccolo_schema::kv::{self, Value};
 
 use super::answer::{Answer, Failure};
@@ -69,6 +70,7 @@ impl Answers {
         }
     }
 
+    #[inline]
     fn keep(&mut self, at: usize, answer: &kv::Answer<'_>) {
         self.all[at] = match answer {
             kv::Answer::Entry(entry @ kv::Entry { value: Some(Value::Here(value)), .. })
@@ -112,9 +114,15 @@ impl Gathering {
         Self(Rc::new(RefCell::new(State { answers, open_places: 0, waker: None })))
     }
 
-    pub(super) fn place(&self, at: usize) -> Place {
-        self.0.borrow_mut().open_places += 1;
-        Place { state: Rc::downgrade(&self.0), at }
+    /// Waits for answers to these, which come in this order.
+    pub(super) fn expect(&self, places: Vec<Place>) -> Places {
+        self.0.borrow_mut().open_places += places.len();
+        Places { state: Rc::downgrade(&self.0), open: places.into_iter() }
+    }
+
+    /// Notes why something could not be asked.
+    pub(super) fn fail(&self, place: Place, failure: Failure) {
+        self.expect(vec![place]).fill_next(Err(failure));
     }
 
     /// Waits until every place that was given out is filled.
@@ -132,21 +140,48 @@ impl Gathering {
 }
 
 /// Where one answer goes.
-#[derive(Debug)]
-#[must_use = "its gathering waits until it is filled"]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
-    state: Weak<RefCell<State>>,
-    at: usize,
+    at: u32,
+    /// Of the request, if that has a key.
+    slot: Option<Slot>,
 }
 
 impl Place {
-    #[inline]
-    pub(super) fn fill(self, told: Result<&kv::Answer<'_>, Failure>) {
-        let Some(state) = self.state.upgrade() else { return };
+    pub(super) fn new(at: usize, slot: Option<Slot>) -> Self {
+        Self { at: at as u32, slot }
+    }
+
+    pub(super) fn index(self) -> usize {
+        self.at as usize
+    }
+}
+
+/// Where the next answers of one connection go.
+#[derive(Debug)]
+#[must_use = "their gathering waits until they are filled"]
+pub(super) struct Places {
+    state: Weak<RefCell<State>>,
+    open: std::vec::IntoIter<Place>,
+}
+
+impl Places {
+    pub(super) fn are_filled(&self) -> bool {
+        self.open.len() == 0
+    }
+
+    pub(super) fn next_slot(&self) -> Option<Slot> {
+        self.open.as_slice().first()?.slot
+    }
+
+    #[expect(clippy::inline_always, reason = "most of it falls away for a short entry")]
+    #[inline(always)]
+    pub(super) fn fill_next(&mut self, told: Result<&kv::Answer<'_>, Failure>) {
+        let (Some(place), Some(state)) = (self.open.next(), self.state.upgrade()) else { return };
         let mut state = state.borrow_mut();
         match told {
-            Ok(answer) => state.answers.keep(self.at, answer),
-            Err(failure) => state.answers.all[self.at] = Kept::Other(Box::new(Err(failure))),
+            Ok(answer) => state.answers.keep(place.index(), answer),
+            Err(failure) => state.answers.all[place.index()] = Kept::Other(Box::new(Err(failure))),
         }
         state.open_places -= 1;
         if state.open_places == 0
@@ -185,12 +220,13 @@ mod tests {
             Ok(entry(b"")),
         ];
         let gathering = Gathering::new(Answers::missing(told.len()));
-        let places: Vec<_> = (0..told.len()).map(|at| gathering.place(at)).collect();
+        let mut places =
+            gathering.expect((0..told.len()).rev().map(|at| Place::new(at, None)).collect());
         let mut complete = pin!(gathering.complete());
         let mut poll = || complete.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        for (place, told) in places.into_iter().zip(&told).rev() {
+        for told in told.iter().rev() {
             assert!(poll().is_pending());
-            place.fill(told.as_ref().map_err(Failure::clone));
+            places.fill_next(told.as_ref().map_err(Failure::clone));
         }
         let Poll::Ready(mut answers) = poll() else { panic!("all have come") };
         for (at, told) in told.into_iter().enumerate() {

@@ -16,7 +16,7 @@ use tokio::io::AsyncWrite as _;
 use tokio::sync::oneshot;
 
 use super::answer::{Answer, Failure};
-use super::answers::Place;
+use super::answers::{Gathering, Place, Places};
 use super::socket::Socket;
 use crate::clock::Clock;
 use crate::key::Key;
@@ -64,24 +64,37 @@ struct State {
 #[derive(Debug)]
 struct Waiting {
     since: u64,
-    /// Not there if it has no key.
-    slot: Option<Slot>,
     asker: Asker,
 }
 
 #[derive(Debug)]
 enum Asker {
-    OfOne(oneshot::Sender<Result<Answer, Failure>>),
-    OfMany(Place),
+    /// With the slot of its key, if it has one.
+    OfOne(oneshot::Sender<Result<Answer, Failure>>, Option<Slot>),
+    OfMany(Places),
 }
 
 impl Asker {
-    fn tell(self, told: Result<&kv::Answer<'_>, Failure>) {
+    fn next_slot(&self) -> Option<Slot> {
         match self {
-            // Who asked may have gone.
-            Self::OfOne(sender) => drop(sender.send(told.map(Answer::of))),
-            Self::OfMany(place) => place.fill(told),
+            Self::OfOne(_, slot) => *slot,
+            Self::OfMany(places) => places.next_slot(),
         }
+    }
+}
+
+/// Tells what became of the oldest request.
+#[expect(clippy::inline_always, reason = "most of it falls away for a short entry")]
+#[inline(always)]
+fn tell_next(waiting: &mut VecDeque<Waiting>, told: Result<&kv::Answer<'_>, Failure>) {
+    if let Some(Waiting { asker: Asker::OfMany(places), .. }) = waiting.front_mut() {
+        places.fill_next(told);
+        if places.are_filled() {
+            waiting.pop_front();
+        }
+    } else if let Some(Waiting { asker: Asker::OfOne(sender, _), .. }) = waiting.pop_front() {
+        // Who asked may have gone.
+        drop(sender.send(told.map(Answer::of)));
     }
 }
 
@@ -116,17 +129,24 @@ impl Channel {
         let mut state = self.0.borrow_mut();
         state.send(key, op)?;
         let (sender, pending) = oneshot::channel();
-        state.expect(key, slot, Asker::OfOne(sender));
+        state.expect(Asker::OfOne(sender, (!key.name.is_empty()).then_some(slot)));
         Ok(pending)
     }
 
-    /// The same for one of many things. Answer or failure go to `place`.
-    #[inline]
-    pub(super) fn ask_into(&self, key: Key<'_>, slot: Slot, op: Op<'_>, place: Place) {
+    /// The same for the `request` of each of `places`. Answers and failures go to `gathering`.
+    pub(super) fn ask_all<'a>(
+        &self,
+        mut places: Vec<Place>,
+        request: impl Fn(usize) -> (Key<'a>, Op<'a>),
+        gathering: &Gathering,
+    ) {
         let mut state = self.0.borrow_mut();
-        match state.send(key, op) {
-            Ok(()) => state.expect(key, slot, Asker::OfMany(place)),
-            Err(failure) => place.fill(Err(failure)),
+        places.retain(|&place| {
+            let (key, op) = request(place.index());
+            state.send(key, op).map_err(|failure| gathering.fail(place, failure)).is_ok()
+        });
+        if !places.is_empty() {
+            state.expect(Asker::OfMany(gathering.expect(places)));
         }
     }
 
@@ -140,7 +160,7 @@ impl Channel {
     pub fn stalled(&self) -> Option<Option<Slot>> {
         let state = self.0.borrow();
         let oldest = state.waiting.front()?;
-        state.endpoint.clock.passed(oldest.since, STALL).then_some(oldest.slot)
+        state.endpoint.clock.passed(oldest.since, STALL).then(|| oldest.asker.next_slot())
     }
 
     /// Gives up if the oldest request has waited too long: what is behind it will not come either,
@@ -178,12 +198,13 @@ impl Channel {
 }
 
 impl State {
-    #[inline]
+    #[expect(clippy::inline_always, reason = "to move the request costs more than to write it")]
+    #[inline(always)]
     fn send(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
         let (Some(conversation), None) = (&mut self.conversation, &self.failed) else {
             return Err(self.unsent());
         };
-        let waiting = self.waiting.len();
+        let waiting = conversation.unanswered();
         if waiting >= self.endpoint.requests_max {
             return Err(Failure::Full { waiting });
         }
@@ -200,10 +221,8 @@ impl State {
         }
     }
 
-    #[inline]
-    fn expect(&mut self, key: Key<'_>, slot: Slot, asker: Asker) {
-        let slot = (!key.name.is_empty()).then_some(slot);
-        self.waiting.push_back(Waiting { since: self.endpoint.clock.millis(), slot, asker });
+    fn expect(&mut self, asker: Asker) {
+        self.waiting.push_back(Waiting { since: self.endpoint.clock.millis(), asker });
         self.wake();
     }
 
@@ -226,12 +245,12 @@ impl State {
         }
         self.failed = Some(failure.clone());
         let Some(conversation) = self.conversation.take() else { return };
-        for (waiting, (_, sent)) in self.waiting.drain(..).zip(conversation.lost()) {
+        for (_, sent) in conversation.lost() {
             let told = match failure {
                 Failure::Timeout if sent => Failure::Timeout,
                 other => Failure::Lost { sent, why: other.why() },
             };
-            waiting.asker.tell(Err(told));
+            tell_next(&mut self.waiting, Err(told));
         }
         self.wake();
     }
@@ -240,13 +259,8 @@ impl State {
         let Self { conversation: Some(conversation), waiting, .. } = self else { return Ok(()) };
         let mut odd = None;
         let taken = conversation.received(bytes, |event| match &event {
-            Event::Answer { answer, .. } => {
-                if let Some(waiting) = waiting.pop_front() {
-                    waiting.asker.tell(Ok(answer));
-                } else {
-                    odd = Some("an answer to something else");
-                }
-            }
+            Event::Answer { .. } if waiting.is_empty() => odd = Some("an answer to something else"),
+            Event::Answer { answer, .. } => tell_next(waiting, Ok(answer)),
             Event::Welcome | Event::Piece { .. } => odd = Some("what was not asked for"),
         });
         taken.map_err(|error| error.to_string())?;

@@ -58,8 +58,8 @@ pub struct Cluster {
 #[derive(Debug, Default)]
 struct Known {
     ring: Ring,
-    /// In the order of the ring's nodes.
-    owners: Vec<Rc<Node>>,
+    /// In the order of the ring's nodes; none for those that the others call dead.
+    owners: Vec<Option<Rc<Node>>>,
     /// Owners and seeds, by address.
     by_address: BTreeMap<String, Rc<Node>>,
 }
@@ -249,20 +249,23 @@ impl Cluster {
     #[inline]
     pub(super) fn owner(&self, slot: Slot) -> Option<Rc<Node>> {
         let known = self.known.borrow();
-        let place = known.ring.owner_at(slot)?;
-        let dead = known.ring.nodes().get(place).is_none_or(|node| node.state == DEAD);
-        known.owners.get(place).filter(|_| !dead).cloned()
+        known.owners.get(known.ring.owner_at(slot)?)?.clone()
     }
 
     /// The lane of a request for `key` to a node that leads it or not; what has no key is for all
     /// nodes together.
     #[inline]
     pub(super) fn lane(&self, key: Key<'_>, led: bool) -> Lane {
+        let is_usual = led && !key.name.is_empty() && self.doubted.borrow().is_empty();
+        if is_usual { Lane::Led } else { self.unusual_lane(key, led) }
+    }
+
+    #[cold]
+    fn unusual_lane(&self, key: Key<'_>, led: bool) -> Lane {
         if key.name.is_empty() {
             return Lane::Forwarded;
         }
-        let doubted = self.doubted.borrow();
-        if !doubted.is_empty() && doubted.contains(&key.slot()) {
+        if self.doubted.borrow().contains(&key.slot()) {
             Lane::Doubted
         } else if led {
             Lane::Led
@@ -350,9 +353,10 @@ impl Cluster {
             let node = node.unwrap_or_else(|| Node::new(self.endpoint(address)));
             known.by_address.insert(address.clone(), node);
         }
-        let by_address = &known.by_address;
-        known.owners =
-            addresses.iter().filter_map(|address| by_address.get(*address).cloned()).collect();
+        let owner = |node: &kv::Node| {
+            known.by_address.get(&node.client).filter(|_| node.state != DEAD).cloned()
+        };
+        known.owners = topology.nodes.iter().map(owner).collect();
         for node in before.values() {
             log::info!("{} is no member any more", node.address());
             node.retire();

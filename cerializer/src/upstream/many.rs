@@ -4,8 +4,10 @@ use std::rc::Rc;
 
 use piccolo_schema::kv::Op;
 
-use super::answers::{Answers, Gathering};
+use super::answer::{Answer, Failure};
+use super::answers::{Answers, Gathering, Place};
 use super::cluster::{Cluster, NODES_TRIED_MAX, is_read};
+use super::lane::Lane;
 use super::node::Node;
 use crate::key::Key;
 
@@ -17,6 +19,29 @@ pub trait Call {
     fn op(&self) -> Op<'_>;
 }
 
+/// The calls that take one connection.
+struct Parcel {
+    node: Rc<Node>,
+    lane: Lane,
+    places: Vec<Place>,
+}
+
+impl Parcel {
+    async fn send(&self, calls: &[impl Call], gathering: &Gathering) {
+        let channel = match self.node.channel(self.lane) {
+            Some(channel) => Ok(channel),
+            None => Box::pin(self.node.open(self.lane)).await,
+        };
+        let places = self.places.clone();
+        match channel {
+            Ok(channel) => {
+                channel.ask_all(places, |at| (calls[at].key(), calls[at].op()), gathering);
+            }
+            Err(why) => places.into_iter().for_each(|place| gathering.fail(place, why.clone())),
+        }
+    }
+}
+
 impl Cluster {
     /// As [`Cluster::call`] for each of `calls`. All are asked before any is waited for, so that
     /// those for one node share a frame; they are executed in any order.
@@ -26,45 +51,53 @@ impl Cluster {
         let mut failed = Vec::new();
         for _ in 0..NODES_TRIED_MAX {
             let gathering = Gathering::new(answers);
-            let mut asked = Vec::with_capacity(open.len());
-            for &at in &open {
-                let call = &calls[at];
-                let slot = call.key().slot();
-                let owner = self.owner(slot).filter(|owner| !is_among(owner, &failed));
-                let lane = self.lane(call.key(), owner.is_some());
-                let node = owner.unwrap_or_else(|| self.any(&failed));
-                let channel = match node.channel(lane) {
-                    Some(channel) => Ok(channel),
-                    None => Box::pin(node.open(lane)).await,
-                };
-                match channel {
-                    Ok(channel) => {
-                        channel.ask_into(call.key(), slot, call.op(), gathering.place(at));
-                    }
-                    Err(failure) => gathering.place(at).fill(Err(failure)),
-                }
-                asked.push(node);
+            let parcels = self.sort_out(calls, &open, &failed);
+            for parcel in &parcels {
+                parcel.send(calls, &gathering).await;
             }
             answers = gathering.complete().await;
-            for (at, node) in std::mem::take(&mut open).into_iter().zip(asked) {
-                let call = &calls[at];
-                let Some(answer) = answers.other(at) else {
-                    self.trust(call.key());
-                    continue;
-                };
-                self.doubt(call.key(), answer);
-                if self.is_elsewhere(answer, is_read(&call.op())) {
-                    open.push(at);
-                    if !is_among(&node, &failed) {
-                        failed.push(node);
-                    }
-                }
+            open.clear();
+            for Parcel { node, places, .. } in parcels {
+                let (before, asked) = (open.len(), places.into_iter().map(Place::index));
+                open.extend(asked.filter(|&at| self.goes_on(&calls[at], answers.other(at))));
+                failed.extend((open.len() > before).then_some(node));
             }
             if open.is_empty() {
                 break;
             }
         }
         answers
+    }
+
+    fn sort_out(&self, calls: &[impl Call], open: &[usize], failed: &[Rc<Node>]) -> Vec<Parcel> {
+        let mut parcels: Vec<Parcel> = Vec::new();
+        // In a loop of their own the processor works on several checksums at once.
+        let slots: Vec<_> = open.iter().map(|&at| calls[at].key().slot()).collect();
+        for (&at, slot) in open.iter().zip(slots) {
+            let key = calls[at].key();
+            let owner = self.owner(slot).filter(|owner| !is_among(owner, failed));
+            let lane = self.lane(key, owner.is_some());
+            let node = owner.unwrap_or_else(|| self.any(failed));
+            let known =
+                parcels.iter().position(|one| Rc::ptr_eq(&one.node, &node) && one.lane == lane);
+            let index = known.unwrap_or_else(|| {
+                parcels.push(Parcel { node, lane, places: Vec::with_capacity(open.len()) });
+                parcels.len() - 1
+            });
+            parcels[index].places.push(Place::new(at, (!key.name.is_empty()).then_some(slot)));
+        }
+        parcels
+    }
+
+    /// Learns from an answer, which is `None` for a short entry. Returns whether to ask elsewhere.
+    #[inline]
+    fn goes_on(&self, call: &impl Call, answer: Option<&Result<Answer, Failure>>) -> bool {
+        let Some(answer) = answer else {
+            self.trust(call.key());
+            return false;
+        };
+        self.doubt(call.key(), answer);
+        self.is_elsewhere(answer, is_read(&call.op()))
     }
 }
 
