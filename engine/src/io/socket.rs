@@ -1,9 +1,12 @@
-//! The sockets of a shard's thread.
+//! The sockets of a shard's thread. They are read and written without the C library, which in a
+//! program with threads prepares each call for being cancelled.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::time::Duration;
 
 use mio::net::TcpStream;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, SendFlags, recv, send};
 use socket2::SockRef;
 
 use crate::shard::StreamKey;
@@ -93,7 +96,7 @@ impl Socket {
     /// Reads what is there into `buffer`. A read that does not fill it has emptied the socket.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> ReadResult {
         loop {
-            match self.stream.read(buffer) {
+            match recv(&self.stream, &mut *buffer, RecvFlags::empty()).map(|(bytes, _)| bytes) {
                 Ok(0) => {
                     (self.readable, self.ended) = (false, true);
                     return ReadResult::End;
@@ -102,8 +105,8 @@ impl Socket {
                     self.readable = bytes == buffer.len() || self.read_closed;
                     return ReadResult::Bytes(bytes);
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => {
                     self.readable = false;
                     return ReadResult::Nothing;
                 }
@@ -116,11 +119,11 @@ impl Socket {
     pub(super) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut written = 0;
         while self.writable && written < bytes.len() {
-            match self.stream.write(&bytes[written..]) {
+            match send(&self.stream, &bytes[written..], SendFlags::NOSIGNAL) {
                 Ok(0) => return None,
                 Ok(more) => written += more,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => self.writable = false,
                 Err(_) => return None,
             }
         }

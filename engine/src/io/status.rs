@@ -1,5 +1,6 @@
 //! What the reactor publishes for the admin listener.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -21,33 +22,39 @@ use crate::shard::{Gauge, Shared};
 
 /// The routes of all slots, as the shards have told them.
 #[derive(Debug)]
-pub(super) struct RouteTable(Vec<NodeId>);
+pub(super) struct RouteTable {
+    leaders: Vec<NodeId>,
+    /// The first and last slot of each run with one leader: asked for far more often than changed.
+    runs: OnceCell<Vec<(u16, u16)>>,
+}
 
 impl RouteTable {
     pub(super) fn new() -> Self {
-        Self(vec![NodeId::NONE; usize::from(Slot::COUNT)])
+        Self { leaders: vec![NodeId::NONE; usize::from(Slot::COUNT)], runs: OnceCell::new() }
     }
 
     /// Takes in news: each shard tells those of its own slots, in order.
     pub(super) fn learn(&mut self, route: &Route) {
-        self.0[route.slot.index()] = route.leader;
+        self.leaders[route.slot.index()] = route.leader;
+        self.runs.take();
     }
 
     fn ranges(&self, names: &BTreeMap<NodeId, String>) -> Vec<SlotRangeStatus> {
-        let mut ranges: Vec<(NodeId, SlotRangeStatus)> = Vec::new();
-        for (number, leader) in (0..).zip(&self.0) {
-            match ranges.last_mut() {
-                Some((of, range)) if of == leader => range.last = number,
-                _ => {
-                    let name = || names.get(leader).cloned().unwrap_or_else(|| leader.to_string());
-                    let leader_name = leader.is_some().then(name);
-                    let range =
-                        SlotRangeStatus { first: number, last: number, leader: leader_name };
-                    ranges.push((*leader, range));
-                }
-            }
-        }
-        ranges.into_iter().map(|(_, range)| range).collect()
+        let range = |&(first, last): &(u16, u16)| {
+            let leader = self.leaders[usize::from(first)];
+            let name = || names.get(&leader).cloned().unwrap_or_else(|| leader.to_string());
+            SlotRangeStatus { first, last, leader: leader.is_some().then(name) }
+        };
+        self.runs.get_or_init(|| self.find_runs()).iter().map(range).collect()
+    }
+
+    fn find_runs(&self) -> Vec<(u16, u16)> {
+        let mut end = 0;
+        let bounds = |run: &[NodeId]| {
+            end += run.len() as u16;
+            (end - run.len() as u16, end - 1)
+        };
+        self.leaders.chunk_by(NodeId::eq).map(bounds).collect()
     }
 }
 
