@@ -321,8 +321,10 @@ impl Node {
                 let how = if created && !self.register.is_resuming { "created" } else { "entered" };
                 self.entered = Some(now);
                 self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
-                self.actions
-                    .push_back(NodeAction::Control(Control::Enter { cluster, create: created }));
+                let founds = created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;
+                let enter = Control::Enter { cluster, create: created };
+                let control = if founds { Control::Found(cluster) } else { enter };
+                self.actions.push_back(NodeAction::Control(control));
                 self.stale = true;
             }
             Event::Changed { member, was } => {

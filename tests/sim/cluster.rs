@@ -86,6 +86,22 @@ pub enum Begin {
     Create,
     /// With `--join` and these hosts.
     Join(Vec<usize>),
+    /// With `--join` and `--expect` of all these hosts.
+    Found(Vec<usize>),
+}
+
+impl Begin {
+    /// What gossip is told, and its seeds.
+    fn start(&self, time: &mut Timeline) -> (Start, Vec<SocketAddr>) {
+        let mut drawn = || ClusterId(time.rng.random::<u128>() | 1);
+        let (expect, cluster_if_created, hosts) = match self {
+            Self::Create => return (Start::Create(drawn()), Vec::new()),
+            Self::Join(hosts) => (0, ClusterId::NONE, hosts),
+            Self::Found(hosts) => (hosts.len() as u16, drawn(), hosts),
+        };
+        let seeds = hosts.iter().map(|host| peer_address(*host));
+        (Start::Join { expect, cluster_if_created }, seeds.collect())
+    }
 }
 
 /// One life of a node's process.
@@ -168,13 +184,7 @@ impl Life {
         };
         let id = me.id;
         let moment = Moment(time.now.0 + epoch);
-        let (start, seeds) = match begin {
-            Begin::Create => (Start::Create(ClusterId(time.rng.random::<u128>() | 1)), Vec::new()),
-            Begin::Join(hosts) => {
-                let start = Start::Join { expect: 0, cluster_if_created: ClusterId::NONE };
-                (start, hosts.iter().map(|host| peer_address(*host)).collect())
-            }
-        };
+        let (start, seeds) = begin.start(time);
         let mut gossip = Gossip::new(me, start, Config::default(), moment, time.rng.random())
             .expect("what the simulator configures is valid");
         let shared: Arc<[Shared]> = (0..shards).map(|_| Shared::default()).collect();

@@ -167,6 +167,11 @@ impl Shard {
                     slots.begin_all(around);
                 }
             }
+            Control::Found(cluster) => {
+                around.context.enter(cluster);
+                slots.end_replay(&mut around.context);
+                slots.found(around);
+            }
             Control::Keys(keys) => around.peers.handshake.keys = Some(keys),
             Control::Members(members) => {
                 let before = around.context.replace_members(members);

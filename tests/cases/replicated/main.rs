@@ -1,6 +1,7 @@
 //! Whole clusters under virtual time in which each slot has several copies: whatever one node does,
 //! nothing acknowledged is lost, nothing old is read, and service goes on.
 
+mod beginnings;
 mod caches;
 mod collections;
 mod databases;

@@ -57,6 +57,9 @@ pub enum Control {
         /// Whether the slots begin here.
         create: bool,
     },
+    /// The node founds this cluster with others, who are to have copies of the slots that it
+    /// begins.
+    Found(ClusterId),
     /// With what links are opened from now on.
     Keys(Keys),
     /// Who is there.

@@ -2,7 +2,8 @@
 //!
 //! Every leader compares its slot's replicas with those wished for and takes the next single
 //! step, within a budget of slots and bytes. What keeps keys safe does not wait for others: a slot
-//! that has fewer copies than it could have, and whatever a node holds that leaves.
+//! that has fewer copies than it could have, and whatever a node holds that leaves. A slot in
+//! which a write waits for the second copy is *hurried*: it waits for neither pace nor ring.
 
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use super::repeats::REPEAT;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
+use crate::slot_set::SlotSet;
 use crate::store::record;
 
 /// Slots that a turn looks at, whether they should move, at most: some tenths of a millisecond.
@@ -40,6 +42,10 @@ const ROOM_PATIENCE: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
     under_way: Vec<Slot>,
+    /// Those of them that are hurried.
+    hurried: SlotSet,
+    /// The index from which on the next slot is hurried: each has its turn.
+    hurried_next: usize,
     pub(crate) queue: MoveQueue,
     /// Bytes of entries that may still go into snapshots in this turn.
     bytes_left: usize,
@@ -68,7 +74,12 @@ impl Moves {
         if !slots.marks.wishes.is_empty() && around.context.wish.settled {
             self.sort_wishes(slots, around);
         }
-        (!self.under_way.is_empty() || self.queue.has_next()) && self.take_steps(slots, around)
+        (self.is_busy(slots) || self.queue.has_next()) && self.take_steps(slots, around)
+    }
+
+    #[inline]
+    fn is_busy(&self, slots: &Slots) -> bool {
+        !self.under_way.is_empty() || !slots.marks.awaited.is_empty()
     }
 
     /// Takes the next steps of slots on the move, and begins with others while there is room.
@@ -79,6 +90,7 @@ impl Moves {
             return false;
         }
         self.queue.due = now + STEPS;
+        self.hurry(slots, around);
         if around.context.wish.settled {
             self.begin_moves(slots, around);
         }
@@ -89,6 +101,7 @@ impl Moves {
                 self.under_way.swap_remove(index);
                 around.context.counters.moved += 1;
                 self.queue.openings.remove(&slot);
+                self.hurried.remove(slot);
             }
         }
         self.bytes_left = TURN_BYTES_MAX;
@@ -122,14 +135,37 @@ impl Moves {
         }
     }
 
+    /// Begins with slots in which writes wait, in room of their own.
+    fn hurry(&mut self, slots: &mut Slots, around: &Around) {
+        for _ in 0..LOOKS_MAX {
+            let awaited = &mut slots.marks.awaited;
+            let next = awaited.first_from(self.hurried_next).or_else(|| awaited.first_from(0));
+            let Some(slot) = next.filter(|_| self.hurried.len() < self.queue.slots_max) else {
+                return;
+            };
+            awaited.remove(slot);
+            self.hurried_next = slot.index() + 1;
+            let can_go =
+                |step| step != Step::Settled && !self.is_blocked(slots, around, slot, step);
+            if slots.lacks_copy(slot) && slots.step_of(around, slot).is_some_and(can_go) {
+                self.hurried.insert(slot);
+                self.queue.urgent.remove(slot);
+                if !self.under_way.contains(&slot) {
+                    self.under_way.push(slot);
+                }
+            }
+        }
+    }
+
     /// Begins with slots that wait. Each kind has room of its own: those that may take long, since
     /// their bytes are limited, must not hold up those that cannot wait.
     fn begin_moves(&mut self, slots: &Slots, around: &Around) {
         if !self.queue.has_next() {
             return;
         }
-        let urgent = self.under_way.iter().filter(|slot| is_urgent(slots, around, **slot)).count();
-        let patient = self.under_way.len() - urgent;
+        let paced = || self.under_way.iter().filter(|slot| !self.hurried.contains(**slot));
+        let urgent = paced().filter(|slot| is_urgent(slots, around, **slot)).count();
+        let patient = paced().count() - urgent;
         self.queue.begin(urgent, patient, around.context.now.moment, &mut self.under_way);
     }
 
@@ -137,7 +173,7 @@ impl Moves {
     /// more, or if the next one has to wait for a node that cannot be reached: that may take long,
     /// and must not hold up slots that move elsewhere.
     fn move_on(&mut self, slots: &mut Slots, around: &mut Around, slot: Slot) -> bool {
-        let place = slots.place(slot);
+        let (place, is_hurried) = (slots.place(slot), self.hurried.contains(slot));
         loop {
             let Some(step) = slots.step_of(around, slot) else { return false };
             match step {
@@ -148,8 +184,10 @@ impl Moves {
                     return false;
                 }
                 Step::Resync(_) => return true,
+                // It has its copies, and makes room for the next. The lead may move later.
+                Step::Transfer(_) if is_hurried && !around.context.wish.settled => return false,
                 Step::Learn(_) | Step::Promote(_) | Step::Transfer(_)
-                    if !around.context.wish.settled =>
+                    if !around.context.wish.settled && !is_hurried =>
                 {
                     return true;
                 }
@@ -180,8 +218,8 @@ impl Moves {
     fn send_snapshots(&mut self, slots: &mut Slots, around: &mut Around, slot: Slot) {
         let place = slots.place(slot);
         // Who leaves gives its slots to whoever is there, though the others have a place for the
-        // dead on their ring.
-        let ring = if around.context.wish.leaving {
+        // dead on their ring. Nor do writes wait until all see the same ring.
+        let ring = if around.context.wish.leaving || self.hurried.contains(slot) {
             ANY_RING
         } else {
             around.context.wish.placement.digest()
@@ -295,7 +333,7 @@ impl Moves {
     /// When moves next have work, or repetitions, which have at `resume`.
     pub(crate) fn deadline(&self, slots: &Slots, context: &Context, resume: Moment) -> Moment {
         let now = context.now.moment;
-        if !self.under_way.is_empty() {
+        if self.is_busy(slots) {
             let due = self.queue.due;
             // Whatever moves without sending much goes on by the answers of others.
             let waits = !self.queue.woken && !self.queue.hurries && !self.queue.pace.allows(now);

@@ -236,7 +236,7 @@ fn revive(slots: &mut Slots, around: &mut Around, slot: Slot, losses: &mut Losse
     let place = slots.place(slot);
     let heard = (slots.routes.get(slot).era, slots.routes.get(slot).term);
     losses.goes_on(slot, slots.seats[place].table.len(), around.context.now.moment);
-    slots.with_group(around, place, |group, _, out| group.revive(heard, out));
+    slots.revive(around, place, heard);
 }
 
 /// How long a slot must have been without a living leader before it begins anew here; `None` if

@@ -7,6 +7,8 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::{Request, RequestKind};
 use piccolo_schema::time::Moment;
 
+use crate::command::Command;
+use crate::command::run::any_command;
 use crate::shard::stream::StreamKey;
 
 /// Time that a client waits for an answer unless set. Longer than a failover or a move takes.
@@ -50,6 +52,11 @@ impl<'a> Work<'a> {
         let Request { id: _, slot, database, kind, resp3, fence, patience_ms, body } = *request;
         let until = now + Duration::from_millis(u64::from(patience_ms));
         Self { head: Head { slot, database, kind, resp3, fence, source, until }, body }
+    }
+
+    /// Whether any of its commands may change something.
+    pub(crate) fn writes(&self) -> bool {
+        any_command(self.head.kind, self.body, Command::is_write)
     }
 
     /// The request that asks a peer for it `now`: nodes have no time in common.

@@ -150,7 +150,7 @@ impl Durability {
     #[inline]
     pub(super) fn holds_back(&self, work: &Work<'_>) -> bool {
         (self.journal.is_overfull() || self.journal.is_behind())
-            && any_command(work.head.kind, work.body, Command::is_write)
+            && work.writes()
             && self.refusal(work.head.slot, work.head.kind, work.body).is_none()
     }
 

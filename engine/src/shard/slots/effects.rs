@@ -36,6 +36,7 @@ impl Slots {
             act(group, &around.context.members.bonds.at(around.context.now.moment), &mut effects);
             if before != standing(group) {
                 self.marks.changed.insert(self.share.slot_at(place));
+                self.count_voters(place);
             }
         }
         let logged = held.filter(|_| self.feed.disk.is_some());
@@ -173,6 +174,7 @@ impl Slots {
         if let Some(group) = self.seats[place].group.take() {
             self.dropped.insert(slot, (group.era(), group.term()));
         }
+        self.count_voters(place);
         self.busy.insert(slot);
         self.marks.changed.insert(slot);
     }

@@ -11,6 +11,8 @@ pub(crate) struct Marks {
     pub(crate) unsettled: SlotSet,
     /// They may have to move.
     pub(crate) wishes: SlotSet,
+    /// A write waits for their second copy; marked anew in each turn for as long as it does.
+    pub(crate) awaited: SlotSet,
     /// The replica here has changed, or who leads: they are to be counted anew.
     pub(crate) changed: SlotSet,
     /// In order, until the shard passes them up.

@@ -22,6 +22,7 @@ pub(crate) mod routes;
 mod routing;
 mod scratch;
 pub(crate) mod seat;
+mod second_copy;
 mod serve;
 pub(crate) mod share;
 pub(crate) mod shelving;

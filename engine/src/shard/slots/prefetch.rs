@@ -64,7 +64,8 @@ impl Slots {
         self.scratch.keep_spans(spans);
     }
 
-    /// Begins to fetch what a key needs, if its slot is one of this shard. #[inline]
+    /// Begins to fetch what a key needs, if its slot is one of this shard.
+    #[inline]
     pub(crate) fn expect_key(&mut self, context: &Context, slot: Slot, hash: u64) {
         if self.shard_of(slot) == context.index {
             let place = self.place(slot);

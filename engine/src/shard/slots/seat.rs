@@ -39,6 +39,8 @@ pub(crate) struct Moving {
     held_bytes: usize,
     /// Per asker, the round of bounces below which its requests are bounced still.
     fences: Vec<Fence>,
+    /// Writes wait for [a second voter](super::second_copy).
+    pub(super) lacks_copy: bool,
 }
 
 impl Moving {
@@ -210,9 +212,23 @@ impl Seat {
         }
     }
 
+    /// Whether writes wait for a second voter.
+    #[inline]
+    pub(super) fn lacks_copy(&self) -> bool {
+        self.moving.as_ref().is_some_and(|moving| moving.lacks_copy)
+    }
+
+    /// They wait no longer.
+    pub(super) fn expect_no_copy(&mut self) {
+        if let Some(moving) = &mut self.moving {
+            moving.lacks_copy = false;
+            self.calm();
+        }
+    }
+
     /// Drops what only a moving slot has, if nothing of it is in use.
     pub(super) fn calm(&mut self) {
-        if self.moving.as_ref().is_some_and(|moving| moving.is_idle()) {
+        if self.moving.as_ref().is_some_and(|moving| moving.is_idle() && !moving.lacks_copy) {
             self.moving = None;
         }
     }

@@ -34,8 +34,9 @@ impl Slots {
             return self.bounce(around, place, work, asker);
         }
         let free = !seat.has_held() && !self.allowance.is_used_up() && !self.feed.holds_back(work);
+        let is_sole_write = seat.lacks_copy() && work.writes();
         let serves = self.may_serve(&around.context, place);
-        if serves && free {
+        if serves && free && !(is_sole_write && self.asks_for_copy(around, place)) {
             self.execute(around, place, work, asker);
         } else if self.seats[place].takes() {
             self.busy.insert(work.head.slot);
@@ -44,7 +45,10 @@ impl Slots {
             }
             // Nothing is refused only to keep a turn short.
             while serves && self.take_up(around, place, true) {}
-            if !serves || self.seats[place].has_held() {
+            if !serves
+                || self.seats[place].has_held()
+                || is_sole_write && self.lacks_copy(work.head.slot)
+            {
                 return around.refuse(asker, ClusterError::Busy);
             }
             self.execute(around, place, work, asker);
@@ -251,8 +255,7 @@ impl Slots {
 
     /// Executes the first work that waits in a slot, or bounces it. Returns whether it could.
     fn take_up(&mut self, around: &mut Around, place: usize, serves: bool) -> bool {
-        if serves && self.seats[place].first_held().is_some_and(|work| self.feed.holds_back(&work))
-        {
+        if serves && self.holds_first_back(around, place) {
             self.busy.insert(self.slot_at(place));
             return false;
         }
@@ -265,6 +268,16 @@ impl Slots {
             self.bounce(around, place, &held.work(), held.asker);
         }
         true
+    }
+
+    /// Whether the first work that waits in a slot has to wait on, for the disk or a second copy.
+    fn holds_first_back(&mut self, around: &Around, place: usize) -> bool {
+        let (seat, now) = (&self.seats[place], around.context.now.moment);
+        let Some(work) = seat.first_held().filter(|work| work.head.until > now) else {
+            return false;
+        };
+        self.feed.holds_back(&work)
+            || seat.lacks_copy() && work.writes() && self.asks_for_copy(around, place)
     }
 }
 

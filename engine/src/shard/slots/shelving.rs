@@ -45,6 +45,12 @@ impl Slots {
         }
     }
 
+    /// The same as the founder of a cluster, whose other members are about to come in.
+    pub(crate) fn found(&mut self, around: &mut Around) {
+        self.begin_all(around);
+        (0..self.seats.len()).for_each(|place| self.expect_copy(&around.context, place));
+    }
+
     /// Begins a slot as its only voter, with what the shelf has of it, if anything. `before` is the
     /// highest era and term that it is known to have had.
     pub(crate) fn begin(&mut self, around: &mut Around, slot: Slot, before: Option<(Era, Term)>) {
@@ -63,11 +69,19 @@ impl Slots {
             (Some(_), None) => self.replace_table(context, place, stand.last, Tables::new()),
             (None, _) => {}
         }
+        self.note_new_era(context, place);
         self.marks.changed.insert(slot);
         self.run_effect(around, place, Effect::Leads);
         self.run_effect(around, place, Effect::Serves);
         self.look_at(around, place);
         self.tell_watchers(place);
+    }
+
+    /// Leads on as the only voter, with what the replica at `place` holds. `heard` is the highest
+    /// era and term that the slot is known to have had.
+    pub(crate) fn revive(&mut self, around: &mut Around, place: usize, heard: (Era, Term)) {
+        self.with_group(around, place, |group, _, out| group.revive(heard, out));
+        self.note_new_era(&around.context, place);
     }
 
     /// The copy of a slot that is kept without a replica.

@@ -271,13 +271,15 @@ fn go_on(slots: &mut Slots, around: &mut Around, slot: Slot, held: Holding, loss
     let before = (era, route.term.max(held.stand.last.term));
     if held.runs() {
         let keys = slots.seats[place].table.len();
-        return slots.with_group(around, place, |group, support, out| {
-            // As for a vote: no leader before may count on this replica any more.
-            if group.is_free(support, out) {
-                losses.goes_on(slot, keys, now.moment);
-                group.revive(before, out);
-            }
-        });
+        let mut is_free = false;
+        // As for a vote: no leader before may count on this replica any more.
+        slots
+            .with_group(around, place, |group, support, out| is_free = group.is_free(support, out));
+        if is_free {
+            losses.goes_on(slot, keys, now.moment);
+            slots.revive(around, place, before);
+        }
+        return;
     }
     if held.place == Place::Nowhere {
         around.context.counters.slots_lost += 1;

@@ -1,0 +1,67 @@
+//! A slot begins with one voter: when a cluster is founded, after an outage, and when a majority is
+//! given up. What it acknowledged then would be lost with that one node. So its writes wait until
+//! it has a second voter, and a slot in which one waits gets its copies before all others.
+
+use piccolo_gossip::State;
+use piccolo_ring::group::Presence;
+use piccolo_schema::ids::Slot;
+
+use super::Slots;
+use crate::shard::around::Around;
+use crate::shard::context::Context;
+use crate::shard::context::members::NodeView;
+use crate::shard::context::settings::Acks;
+
+impl Slots {
+    /// The slot at `place` has begun here, beside members that are to have copies.
+    pub(super) fn expect_copy(&mut self, context: &Context, place: usize) {
+        if context.settings.acks == Acks::Majority {
+            self.seats[place].moving().lacks_copy = true;
+        }
+    }
+
+    /// The slot at `place` has gone on in a new era, with this node as its only voter.
+    pub(super) fn note_new_era(&mut self, context: &Context, place: usize) {
+        if context.wish.placement.replicas() > 1 && !context.members.peers.is_empty() {
+            self.expect_copy(context, place);
+        }
+    }
+
+    /// Whether writes to a slot wait for its second voter.
+    pub(crate) fn lacks_copy(&self, slot: Slot) -> bool {
+        self.seats[self.place(slot)].lacks_copy()
+    }
+
+    /// A write has come to the slot at `place`, which lacks its second voter. Returns whether it
+    /// has to wait: not if nobody is there to become one, as with a leader of two that goes on
+    /// alone.
+    #[cold]
+    pub(super) fn asks_for_copy(&mut self, around: &Around, place: usize) -> bool {
+        let slot = self.slot_at(place);
+        let waits = !around.context.wish.settled || self.may_get_copy(around, slot);
+        if waits {
+            self.marks.awaited.insert(slot);
+        } else {
+            self.seats[place].expect_no_copy();
+        }
+        waits
+    }
+
+    /// Who is still coming in has no place on the ring, and takes one as soon as all slots are led.
+    fn may_get_copy(&self, around: &Around, slot: Slot) -> bool {
+        let comes = |node: &&NodeView| node.state == State::Joining && node.weight > 0;
+        let coming = around.context.members.nodes.iter().filter(comes).map(|node| node.id);
+        let owners = self.owners(&around.context, slot);
+        owners.iter().copied().chain(coming).any(|node| around.presence(node) == Presence::Here)
+    }
+
+    /// The replica at `place` has another role or config than before.
+    pub(super) fn count_voters(&mut self, place: usize) {
+        let seat = &mut self.seats[place];
+        let is_only_voter = (seat.group.as_ref())
+            .is_some_and(|group| group.is_leader() && group.config().voters.len() == 1);
+        if !is_only_voter {
+            seat.expect_no_copy();
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The first seconds of a cluster, and those after an outage: slots have one voter, and get their
+//! copies at the pace of moves. What is acknowledged meanwhile is on two nodes all the same.
+
+use piccolo_engine::disk::SyncPolicy;
+use piccolo_engine::node::Keeps;
+use piccolo_engine::shard::MoveBudget;
+use piccolo_tests::cluster::Begin;
+use piccolo_tests::for_seeds;
+use piccolo_tests::world::World;
+
+use crate::{SECOND, SEEDS, no_errors};
+
+const FOUNDERS: [usize; 3] = [0, 1, 2];
+
+/// Starts them, and runs until all slots are served. Hardly any gets a copy by the pace.
+fn start_founders(world: &mut World) {
+    for host in FOUNDERS {
+        world.start(host, &Begin::Found(FOUNDERS.into()));
+    }
+    set_pace(world, 1);
+    world.run_until("all is served", 30 * SECOND, |world| !world.served_by().contains(&None));
+}
+
+fn set_pace(world: &mut World, steps_per_second: u64) {
+    for host in world.running() {
+        for desk in &mut world.life(host).shards {
+            desk.shard.set_move_budget(MoveBudget { steps_per_second, ..MoveBudget::default() });
+        }
+    }
+}
+
+/// Clients write for a moment; then the leader of one of their keys is lost for good.
+fn write_and_lose_a_leader(world: &mut World) {
+    world.add_busy_clients(5, &FOUNDERS, 10);
+    world.run(SECOND / 2);
+    world.quiet_clients();
+    no_errors(world);
+    let written = world.history.registers.iter().find(|register| register.known() > 0);
+    let victim = world.server_of(written.expect("clients have written").slot()).unwrap();
+    world.kill(victim);
+    set_pace(world, MoveBudget::STEPS_PER_SECOND);
+    let other = world.running()[0];
+    world.run_until("it is given up", 60 * SECOND, |world| world.remove(other, victim).is_ok());
+    world.settle(120 * SECOND);
+    world.audit();
+    no_errors(world);
+}
+
+#[test]
+fn what_a_new_cluster_acknowledges_outlives_its_founder() {
+    for_seeds("what_a_new_cluster_acknowledges_outlives_its_founder", SEEDS, |seed| {
+        let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+        start_founders(&mut world);
+        write_and_lose_a_leader(&mut world);
+    });
+}
+
+#[test]
+fn what_is_acknowledged_just_after_an_outage_outlives_a_disk() {
+    for_seeds("what_is_acknowledged_just_after_an_outage_outlives_a_disk", SEEDS, |seed| {
+        let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+        FOUNDERS
+            .into_iter()
+            .for_each(|host| world.give_drive(host, Keeps::Keys, SyncPolicy::Always));
+        start_founders(&mut world);
+        set_pace(&mut world, MoveBudget::STEPS_PER_SECOND);
+        world.settle(60 * SECOND);
+        FOUNDERS.into_iter().for_each(|host| world.cut_power(host));
+        start_founders(&mut world);
+        write_and_lose_a_leader(&mut world);
+    });
+}
+
+#[test]
+fn a_founder_whose_fellows_are_gone_takes_writes_alone() {
+    for_seeds("a_founder_whose_fellows_are_gone_takes_writes_alone", SEEDS, |seed| {
+        let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+        start_founders(&mut world);
+        let founder = world.served_by()[0].unwrap();
+        FOUNDERS.into_iter().filter(|host| *host != founder).for_each(|host| world.kill(host));
+        world.checkers.slow = true;
+        world.add_busy_clients(2, &[founder], 10);
+        world.run(4 * SECOND);
+        world.quiet_clients();
+        world.audit();
+        no_errors(&world);
+    });
+}
