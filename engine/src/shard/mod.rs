@@ -241,6 +241,7 @@ impl Shard {
     }
 
     /// The next block that is to be written; with `all`, one that is not due yet, too.
+    #[inline]
     pub fn take_block(&mut self, all: bool) -> Option<Block> {
         let journal = &mut self.slots.feed.disk.as_mut()?.journal;
         if all {
@@ -304,6 +305,7 @@ impl Shard {
 
     /// Connections with something to send, each once. Sending is up to the caller. Links come
     /// first: other nodes work on what they get while clients are written to.
+    #[inline]
     pub fn dirty(&mut self) -> Option<StreamKey> {
         self.around.peers.dirty().or_else(|| self.clients.dirty(self.around.context.now.moment))
     }

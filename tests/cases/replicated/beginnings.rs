@@ -36,7 +36,8 @@ fn write_and_lose_a_leader(world: &mut World) {
     world.quiet_clients();
     no_errors(world);
     let written = world.history.registers.iter().find(|register| register.known() > 0);
-    let victim = world.server_of(written.expect("clients have written").slot()).unwrap();
+    let victim = world.server_of(written.expect("clients have written").slot());
+    let victim = victim.expect("it is served");
     world.kill(victim);
     set_pace(world, MoveBudget::STEPS_PER_SECOND);
     let other = world.running()[0];
@@ -59,13 +60,11 @@ fn what_a_new_cluster_acknowledges_outlives_its_founder() {
 fn what_is_acknowledged_just_after_an_outage_outlives_a_disk() {
     for_seeds("what_is_acknowledged_just_after_an_outage_outlives_a_disk", SEEDS, |seed| {
         let mut world = World::with_copies(seed, &[1, 2, 1], 3);
-        FOUNDERS
-            .into_iter()
-            .for_each(|host| world.give_drive(host, Keeps::Keys, SyncPolicy::Always));
+        (0..3).for_each(|host| world.give_drive(host, Keeps::Keys, SyncPolicy::Always));
         start_founders(&mut world);
         set_pace(&mut world, MoveBudget::STEPS_PER_SECOND);
         world.settle(60 * SECOND);
-        FOUNDERS.into_iter().for_each(|host| world.cut_power(host));
+        (0..3).for_each(|host| world.cut_power(host));
         start_founders(&mut world);
         write_and_lose_a_leader(&mut world);
     });

@@ -151,6 +151,7 @@ impl Session {
 
     /// Whether the client speaks the native protocol, which its first byte tells. It shares the
     /// client door.
+    #[inline]
     pub(crate) fn is_native(&mut self, unread: &[u8]) -> bool {
         if let (false, Some(first)) = (self.began, unread.first()) {
             self.began = true;

@@ -36,6 +36,7 @@ impl Inbox {
         Self { kept, ..Self::default() }
     }
 
+    #[inline]
     pub(crate) fn unread(&self) -> &[u8] {
         &self.all()[self.start..]
     }
@@ -49,6 +50,7 @@ impl Inbox {
         self.bytes.capacity().max(self.len())
     }
 
+    #[inline]
     pub(crate) fn extend(&mut self, bytes: &[u8]) {
         if self.start == self.bytes.len() {
             self.clear();
@@ -125,6 +127,7 @@ impl Inbox {
         }
     }
 
+    #[inline]
     pub(crate) fn consume(&mut self, bytes: usize) {
         self.start += bytes;
         self.long = false;
