@@ -217,6 +217,26 @@ fn replies_of_one_turn_share_a_frame() {
 }
 
 #[test]
+fn a_turn_makes_only_so_many_bytes_of_replies() {
+    let mut client = client();
+    client.put("k", &vec![b'v'; 60_000]);
+    let (mut batch, mut bytes) = (RequestBatch::default(), Vec::new());
+    for id in 0..500 {
+        batch.push(&Request { id, key: b"k", op: Op::Get(GetKind::Whole) }, &mut bytes);
+    }
+    batch.write(&mut bytes);
+    client.shard.received(client.stream, &bytes);
+    client.shard.turn();
+    let first = client.shard.output(client.stream).len();
+    assert!((1 << 20..3 << 20).contains(&first), "{first} bytes in one turn");
+    let mut ids = 0..500;
+    each(&client.exchange(b""), |item, _| {
+        assert!(text_of(item).starts_with(&format!("{} entry", ids.next().unwrap())));
+    });
+    assert_eq!(ids.next(), None);
+}
+
+#[test]
 fn the_topology_names_the_leaders_as_members_come_and_go() {
     let mut client = client();
     assert_eq!(client.ask("", Op::Topology), "topology: nobody");

@@ -148,7 +148,7 @@ impl Clients {
         }
         let mut fault = None;
         let rest = kv::read_in(head, first, |database, item| {
-            if *room == 0 {
+            if *room == 0 || self.connections.yields(key) {
                 return false;
             }
             *room -= 1;

@@ -98,14 +98,17 @@ impl Clients {
         let is_admitted = self.admits_request(key, false);
         let stream = self.connections.get_mut(key);
         let stream = stream.filter(|stream| is_admitted && stream.session.replies.is_empty());
-        let Some(Connection { outbox, session, .. }) = stream else { return Ok(Some(first)) };
+        let Some(Connection { outbox, session, turn_end, .. }) = stream else {
+            return Ok(Some(first));
+        };
         let Some(native) = session.native.as_mut().filter(|native| native.greeted) else {
             return Ok(Some(first));
         };
         let mut digests = digests.iter().take(*room);
         let next = kv::read_in(frame, first, |database, item| {
             let Item::Request(Request { id, key, op: Op::Get(kind) }) = item else { return false };
-            let Some(&digest) = digests.next().filter(|_| !outbox.is_full()) else { return false };
+            let has_room = !outbox.is_full() && !outbox.is_beyond(*turn_end);
+            let Some(&digest) = digests.next().filter(|_| has_room) else { return false };
             let Some(answer) = look_up(slots, context, database, (key, digest), kind) else {
                 return false;
             };
