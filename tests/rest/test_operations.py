@@ -1,5 +1,6 @@
 """`?op=` and batches."""
 
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import nodes
@@ -146,3 +147,11 @@ def test_a_crash_loses_no_item_and_doubles_none():
     for results in zip(*rounds, strict=True):
         done, unknown = (statuses(results).count(status) for status in (200, 504))
         assert done <= results[-1]["value"] <= done + unknown
+
+
+def test_reads_that_wait_at_a_frozen_node_are_asked_elsewhere_once_it_is_dead():
+    items = [op("get", f"n{at}") for at in range(100)]
+    with cluster(3) as members, Gateway(members[0], "--node-timeout=60") as rest:
+        rest.batch([op("incr", item["key"]) for item in items])
+        members[1].process.send_signal(signal.SIGSTOP)
+        assert [result.get("value") for result in rest.batch(items)] == ["1"] * 100

@@ -177,6 +177,12 @@ impl Channel {
         }
     }
 
+    /// Gives up at once, as if the connection had broken: reads are asked elsewhere.
+    pub fn abandon(&self) {
+        let why = "the other nodes say that it is dead".to_owned();
+        self.0.borrow_mut().fail(&Failure::Lost { sent: false, why });
+    }
+
     /// Closes once nothing waits any more.
     pub fn retire(&self) {
         let mut state = self.0.borrow_mut();

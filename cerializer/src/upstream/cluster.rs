@@ -220,10 +220,20 @@ impl Cluster {
     /// Looks for requests that have waited too long.
     pub fn check(&self) {
         self.idle.check();
-        for node in self.known.borrow().by_address.values() {
+        let known = self.known.borrow();
+        for node in known.by_address.values() {
             node.check(|slot| {
                 self.doubted.borrow_mut().insert(slot);
             });
+        }
+        // A machine that stands still, or has lost its power, closes no connection.
+        for node in known.by_address.values().filter(|node| node.stalls()) {
+            let is_dead = |told: &kv::Node| told.client == node.address() && told.state == DEAD;
+            if known.ring.nodes().iter().any(is_dead) {
+                node.abandon_stalled();
+            } else {
+                self.stale.notify_one();
+            }
         }
     }
 

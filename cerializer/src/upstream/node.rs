@@ -194,6 +194,16 @@ impl Node {
         }
     }
 
+    /// Whether requests have waited for so long that their connections were set aside.
+    pub fn stalls(&self) -> bool {
+        !self.aside.borrow().is_empty()
+    }
+
+    /// Waits for those no longer.
+    pub fn abandon_stalled(&self) {
+        self.aside.take().iter().for_each(Channel::abandon);
+    }
+
     fn set_aside(self: &Rc<Self>, lane: Lane, channel: Channel) {
         let mut aside = self.aside.borrow_mut();
         if aside.len() >= ASIDE_MAX || self.retired.get() {
