@@ -68,6 +68,13 @@ def test_bytes_that_are_no_text_come_in_base64(rest):
     assert rest.ask("POST", "/", ["GET", "k"], Upstash_Encoding="base64").json["result"] == "AP8="
 
 
+def test_a_cut_emoji_fails_no_command_of_its_pipeline(rest):
+    cut = ["\ud83d", "a\ud83d\n", "\ude00\ud83d\U0001f600\ud83d\xe9"]
+    answers = rest.ask("POST", "/pipeline", [["ECHO", text] for text in cut]).json
+    mended = ["\ufffd", "a\ufffd\n", "\ufffd\ufffd\U0001f600\ufffd\xe9"]
+    assert answers == [{"result": text} for text in mended]
+
+
 def test_no_request_leaves_its_state_to_the_next(rest):
     refused = [["multi"], ["HELLO", 3], ["CLIENT", "REPLY", "OFF"], ["CONFIG", "GET", "*"]]
     *errors, last = rest.ask("POST", "/pipeline", [*refused, ["INCR", "n"]]).json

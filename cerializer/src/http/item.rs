@@ -197,7 +197,7 @@ impl<'a> Item<'a> {
             (None, Some(false)) => Ok(Condition::Absent),
             (Some(digits), None) => tag::version(digits.0.as_bytes())
                 .map(Condition::Version)
-                .ok_or("if_version: write the 16 digits of a version"),
+                .ok_or("if_version: write the 16 digits of a version, which is never zero"),
             (Some(_), Some(_)) => Err("write if_version or if_exists, not both"),
         }
     }

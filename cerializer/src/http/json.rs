@@ -60,6 +60,42 @@ impl<'a> Str<'a> {
     }
 }
 
+/// A string in UTF-8, with U+FFFD for each half of a surrogate pair. JavaScript makes those when it
+/// cuts a text, and its Redis clients store the same.
+#[derive(Debug)]
+pub struct Mended<'a>(pub Cow<'a, [u8]>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Mended<'a> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_bytes(MendedVisitor).map(Self)
+    }
+}
+
+struct MendedVisitor;
+
+impl<'de> Visitor<'de> for MendedVisitor {
+    type Value = Cow<'de, [u8]>;
+
+    fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str("a string")
+    }
+
+    fn visit_borrowed_bytes<E>(self, unescaped: &'de [u8]) -> Result<Self::Value, E> {
+        Ok(Cow::Borrowed(unescaped))
+    }
+
+    /// The parser writes a half as if it were a character: three bytes that no UTF-8 has.
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Self::Value, E> {
+        let (mut bytes, mut at) = (bytes.to_vec(), 0);
+        while let Err(error) = str::from_utf8(&bytes[at..]) {
+            at += error.valid_up_to();
+            let Some(half) = bytes[at..].first_chunk_mut::<3>() else { break };
+            char::REPLACEMENT_CHARACTER.encode_utf8(half);
+        }
+        Ok(Cow::Owned(bytes))
+    }
+}
+
 /// Any bytes: a string, or `{"base64":"..."}`.
 #[derive(Debug)]
 pub struct Binary<'a>(pub Cow<'a, [u8]>);

@@ -12,11 +12,11 @@ const UNKNOWN_TYPE: HeaderValue = HeaderValue::from_static("application/octet-st
 /// --body-data`, and jQuery. A value is no form, so it says nothing of the value.
 const UNSAID: &[u8] = b"application/x-www-form-urlencoded";
 
-/// Both headers together are longer than [`META_BYTES_MAX`], or one of them stands twice.
+/// Both headers together are longer than [`META_BYTES_MAX`], or one stands twice or has two lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "Content-Type and Content-Encoding: each once, and at most {META_BYTES_MAX} bytes, of which \
-     one stands between the two"
+    "Content-Type and Content-Encoding: each once and in one line, and together at most \
+     {META_BYTES_MAX} bytes, one between them included"
 )]
 pub struct BadMeta;
 

@@ -80,7 +80,9 @@ impl Problem {
     /// The condition is not met by `current`.
     pub fn version_mismatch(current: Option<u64>) -> Self {
         let detail = match current {
-            Some(_) => "the key has another version, or the tag is weak (W/): read it again",
+            Some(_) => {
+                "the key is not as the condition wants (no weak tag, W/, meets one): read it"
+            }
             None => "there is no such key",
         };
         Self { current, ..Self::new(Kind::VersionMismatch, detail) }

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::base64;
 use super::envelope::append;
-use super::json::{self, AtMost, Str};
+use super::json::{self, AtMost, Mended};
 use super::problem::Problem;
 use crate::resp::{self, Commands, Token};
 
@@ -185,7 +185,7 @@ fn wants_base64(headers: &HeaderMap) -> Result<bool, Problem> {
 /// What is no string counts as it is written, so that a number loses none of its digits.
 fn word(raw: &RawValue) -> Result<Cow<'_, [u8]>, Problem> {
     match raw.get().as_bytes() {
-        text @ [b'"', ..] => json::parse(text, EXAMPLE).map(Str::into_bytes),
+        text @ [b'"', ..] => json::parse(text, EXAMPLE).map(|Mended(word)| word),
         text => Ok(text.into()),
     }
 }
