@@ -4,6 +4,7 @@ use piccolo_schema::time::Moment;
 
 use crate::gossip::Gossip;
 use crate::member::{Member, State};
+use crate::timers::Timer;
 
 /// Why a member was not removed. Nothing changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -39,6 +40,8 @@ impl Gossip {
             _ => return Err(RemoveError::Live),
         };
         self.mark(now, claim);
+        // The operator is told that it is done, and may stop this node next.
+        self.timers.set_at_latest(Timer::Gossip, now);
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Keys, versions of the protocol, removal.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_gossip::{Event, Fatal, Keys, RemoveError, Start, State};
 use piccolo_schema::ids::ClusterId;
@@ -60,7 +61,7 @@ fn keys_rotate_in_a_running_cluster() {
                 let index = (step + seed as usize) % 4;
                 world.tell(index, |gossip, _| gossip.set_keys(Some(keys(&round))));
                 let pause = world.rng.random_range(0..3000);
-                world.run(std::time::Duration::from_millis(pause));
+                world.run(Duration::from_millis(pause));
             }
         }
         world.run(seconds(10));
@@ -115,6 +116,21 @@ fn founders_without_a_common_version_make_no_cluster() {
         let start = world.expecting(3);
         world.start(odd, start);
         assert!(world.run_until(seconds(30), World::agrees));
+    });
+}
+
+#[test]
+fn a_removal_outlives_the_node_that_was_asked() {
+    for_seeds("a_removal_outlives_the_node_that_was_asked", 0..16, |seed| {
+        let mut world = World::cluster(seed, 4, 0.0);
+        world.crash(3);
+        let is = |world: &World, by, state| world.seen(by, "n3").is_some_and(|n| n.state == state);
+        assert!(world.run_until(seconds(40), |world| is(world, 0, State::Dead)));
+        world.run(seconds(10));
+        world.tell(0, |gossip, now| assert_eq!(gossip.remove(now, "n3"), Ok(())));
+        world.run(Duration::from_millis(1));
+        world.crash(0);
+        assert!(world.run_until(seconds(5), |world| is(world, 1, State::Left)));
     });
 }
 
