@@ -6,7 +6,7 @@ use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, Stack};
 /// never asks, and one step may take milliseconds.
 const STEPS_PER_LOOK: u32 = 16;
 
-pub(crate) const STARVED: &str = "ERR Script ended: it needs more than 64 MiB of memory.";
+pub(crate) const STARVED: &str = "LIMIT Script ended: it needs more than 64 MiB of memory.";
 
 /// What a script runs in.
 pub trait Host {

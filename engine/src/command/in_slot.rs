@@ -7,12 +7,8 @@ use super::sweep_options::{ScanOptions, flush_mode};
 use crate::keyspace::Keyspace;
 use crate::resp::{Args, Reply};
 
-/// Bytes that one script may write, and of one transaction in a whole database: a change of twice
-/// as many has the slot sent again.
-pub(crate) const WRITTEN_BYTES_MAX: usize = 32 << 20;
-
-const SPREAD: &str = "ERR A script sees one slot, and the keys of this database are spread over \
-     all: use one of the databases 16 to 31, each of which is one slot";
+const SPREAD: &str = "CROSSSLOT A script sees one slot, and the keys of this database are spread \
+     over all: use one of the databases 16 to 31, each of which is one slot";
 
 /// Runs it. `draws` counts how often chance was needed.
 #[inline]
@@ -45,7 +41,9 @@ fn sweep_whole(
     reply: &mut Reply<'_>,
 ) -> Result<(), &'static str> {
     match sweep {
-        Sweep::FlushAll => return Err("ERR A script sees one slot, and FLUSHALL is about all"),
+        Sweep::FlushAll => {
+            return Err("CROSSSLOT A script sees one slot, and FLUSHALL is about all");
+        }
         _ if keyspace.database().slot().is_none() => return Err(SPREAD),
         Sweep::DbSize => slot::count(args, keyspace, reply),
         Sweep::Keys => slot::keys(args, keyspace, reply),

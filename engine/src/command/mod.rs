@@ -37,7 +37,6 @@ mod table;
 mod tests;
 
 pub(crate) use failure::Failure;
-pub(crate) use in_slot::WRITTEN_BYTES_MAX;
 pub use missing::missing;
 pub use registry::{all, find, find_full, find_internal, is_told_by_name, resolve, with_key};
 pub use spec::{Command, Given, Handler, Merge, Place, Refuse, SessionCommand, Sweep, TextCommand};

@@ -63,13 +63,6 @@ impl Keyspace<'_> {
         self.tables.bytes() + self.cleared.iter().flatten().map(Tables::bytes).sum::<usize>()
     }
 
-    /// Bytes of the records of this execution so far, if anybody wants them.
-    pub fn recorded_bytes(&self) -> usize {
-        self.changes.as_ref().map_or(0, |changes| {
-            if changes.too_long { CHANGE_BYTES_MAX } else { changes.records.len() }
-        })
-    }
-
     #[inline]
     pub(super) fn changed(&mut self, hash: u64, record: &Record<'_>) {
         self.dirty = true;

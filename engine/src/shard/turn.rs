@@ -83,6 +83,9 @@ impl Shard {
         }
         maintenance.tend(slots, around, &roll);
         slots.tend_history(around.context.now.moment);
+        if let Some(warning) = slots.scripts.take_warning() {
+            around.context.warn(warning);
+        }
         if let Some(disk) = &slots.feed.disk {
             disk.publish(&around.context.published().journal);
         }

@@ -99,12 +99,36 @@ fn without_time_no_script_is_even_compiled() {
 
 #[test]
 fn neither_flushdb_nor_a_transaction_lets_scripts_write_more() {
-    let write = "redis.call('setrange', KEYS[1], 2e7, 'x')";
-    let flushing = format!("EVAL \"for i = 1, 3 do {write} redis.call('flushdb') end\" 1 k\n");
-    let three = ["a", "b", "c"].map(|key| format!("EVAL \"{write}\" 1 {key}\n")).concat();
-    for (lines, refused) in [(flushing, 1), (format!("MULTI\n{three}EXEC\n"), 1), (three, 0)] {
-        assert_eq!(told(&format!("SELECT 16\n{lines}")).0.matches("32 MiB").count(), refused);
+    let write = "redis.call('setrange', KEYS[1], 5e7, 'x')";
+    let flushing = format!("EVAL \"for i = 1, 4 do {write} redis.call('flushdb') end\" 1 k\n");
+    let four = ["a", "b", "c", "d"].map(|key| format!("EVAL \"{write}\" 1 {key}\n")).concat();
+    for (lines, refused) in [(flushing, 1), (format!("MULTI\n{four}EXEC\n"), 1), (four, 0)] {
+        assert_eq!(told(&format!("SELECT 16\n{lines}")).0.matches("-LIMIT").count(), refused);
     }
+}
+
+/// phpredis hides an `ERR`.
+#[test]
+fn what_redis_would_not_refuse_has_another_code_than_err() {
+    let fill = "for i = 1, 70 do redis.call('rpush', 'l', ('x'):rep(2^20)) end";
+    for (script, code) in [
+        ("redis.call('get', 'a') redis.call('get', 'b')", "-CROSSSLOT "),
+        ("redis.call('get', 'a') redis.call('keys', '*')", "-CROSSSLOT "),
+        ("return ('x'):rep(2^29)", "-LIMIT "),
+        ("while true do end", "-LIMIT "),
+        (&format!("{fill} redis.call('lrange', 'l', 0, -1)"), "-LIMIT the reply is longer"),
+    ] {
+        let said = told(&format!("EVAL \"{script}\" 0\n")).0;
+        assert!(said.starts_with(code), "{script}: {said}");
+    }
+}
+
+#[test]
+fn unpack_ends_about_where_that_of_redis_does() {
+    let counts = [8000, 8001]
+        .map(|count| format!("EVAL \"return select('#', unpack({{}}, 1, {count}))\" 0\n"));
+    let said = told(&counts.concat()).0;
+    assert!(said.starts_with(":8000\n-ERR user_script:1: too many results to unpack"), "{said}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ local function keep_only(library, names)
 end
 
 local globals, strings, tables, numbers = _G, string, table, math
-local protected, sort, freeze = pcall, table.sort, table.freeze
+local protected, sort, freeze, spread = pcall, table.sort, table.freeze, unpack
 
 for path, native in pairs(natives) do
     local library, name = string.match(path, "^(.*)%.(.*)$")
@@ -94,6 +94,13 @@ for _, name in ipairs({ "find", "gmatch", "gsub", "match" }) do
         end
         return search(text, pattern, ...)
     end
+end
+
+-- Luau spreads a million values, Redis 8000: Dramatiq tries until it fails, at each start.
+function globals.unpack(list, first, last)
+    local to = tonumber(last) or type(list) == "table" and #list or 0
+    if to - (tonumber(first) or 1) >= 8000 then error("too many results to unpack", 2) end
+    return spread(list, first, last)
 end
 
 function globals.cjson.new() return cjson end

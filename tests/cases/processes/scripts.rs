@@ -32,7 +32,10 @@ const WILD: &[(&str, &str)] = &[
     ("local t = {} for i = 1, 60 do t = {t, t} end return t", ENDED),
     ("local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)", ENDED),
     ("local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)", ENDED),
-    ("redis.call('setrange', 'k', 2^25 + 99, 'x') redis.call('set', '{k}2', 1)", "32 MiB"),
+    (
+        "local k = 'k' for i = 1, 9 do redis.call('setrange', k, 2^25, 'x') k = '{k}' .. i end",
+        "128 MiB",
+    ),
     ("local t = {} for i = 1, 9 do t[i] = redis.call('getrange', 'k', i, -1) end", ENDED),
     ("local function f() return 1 + f() end return f()", "stack overflow"),
     ("return setmetatable({}, {__index = function(t, k) return t[k] end}).x", "stack overflow"),
@@ -88,6 +91,7 @@ fn wild_scripts_are_ended_and_told_why() {
         );
     }
     assert!(node.running().resident_bytes_peak() < 600 << 20);
+    assert!(node.running().printed().contains("met a limit in database 0 after it had written"));
 }
 
 #[test]
@@ -169,6 +173,29 @@ fn a_wild_script_costs_no_slot_and_texts_outlive_the_node_that_was_told() {
     assert_eq!(client.call_all(&calls), (1..=20).map(Reply::Integer).collect::<Vec<_>>());
     assert_eq!(cluster.nodes[2].connect().call(&["SCRIPT", "FLUSH"]), Reply::ok());
     assert!(client.call(&calls[0]).text().starts_with("NOSCRIPT"));
+}
+
+/// As Laravel moves the jobs that are due. The second script writes more than one change can hold.
+#[test]
+fn a_script_that_takes_much_and_then_puts_it_loses_nothing() {
+    let mut cluster = Cluster::start("scripts-moving", 3, &["--script-time-max", "4000"]);
+    let leaders = cluster.settle();
+    let at = cluster.nodes.iter().position(|node| node.name == leaders[512]).unwrap();
+    let mut client = selected(&cluster.nodes[at], "16");
+    let job = "j".repeat(100_000);
+    client.call_all(&vec![["RPUSH", "due", &job]; 400]);
+    let all = "local all = redis.call('lrange', KEYS[1], 0, -1) redis.call('del', KEYS[1]) \
+        for _, job in ipairs(all) do redis.call('rpush', KEYS[2], job) end return #all";
+    assert_eq!(client.call(&["EVAL", all, "2", "due", "queue"]), Reply::Integer(400));
+    client.call_all(&vec![["RPUSH", "queue", &job]; 300]);
+    let each = "while redis.call('rpoplpush', KEYS[1], KEYS[2]) do end return 1";
+    assert_eq!(client.call(&["EVAL", each, "2", "queue", "done"]), Reply::Integer(1));
+    cluster.nodes[at].kill();
+    let mut client = selected(&cluster.nodes[(at + 1) % 3], "16");
+    until(LIMIT, "another node has all jobs", || match client.call(&["LLEN", "done"]) {
+        Reply::Integer(700) => Ok(()),
+        other => Err(other.text()),
+    });
 }
 
 #[test]

@@ -1,8 +1,9 @@
 <?php
-// The cache, tags, locks and limiter of Laravel, with phpredis. Takes a port.
+// The cache, tags, locks, limiter and queue of Laravel, with phpredis. Takes a port.
 
 require __DIR__ . '/expect.php';
 require 'Illuminate/Cache/autoload.php';
+require 'Illuminate/Queue/autoload.php';
 require 'Illuminate/Redis/autoload.php';
 
 use Illuminate\Cache;
@@ -30,3 +31,11 @@ expect('release', [true, true], [$one->release(), $other->get()]);
 $limiter = new Cache\RateLimiter($cache);
 $login = fn () => $limiter->attempt('login', 3, fn () => true, 600);
 expect('limiter', [true, true, true, false, false], array_map($login, range(1, 5)));
+
+// One script takes all jobs that are due, 40 MB of them, and then pushes them.
+$whole = new Illuminate\Redis\RedisManager(null, 'phpredis', ['default' => ['database' => 16] + $server]);
+$queue = new Illuminate\Queue\RedisQueue($whole, $name);
+$queue->setContainer(new Illuminate\Container\Container());
+array_map(fn (int $at) => $queue->later(0, 'Job', [$at, str_repeat('x', 100_000)]), range(1, 400));
+$queue->pop()->delete();
+expect('queue', [399, 399], [$queue->size(), $queue->clear($name)]);

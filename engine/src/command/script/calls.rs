@@ -1,4 +1,7 @@
 //! The commands that a script calls: which it may, and their execution on its slot.
+//!
+//! What Redis would not refuse is refused as `LIMIT` or `CROSSSLOT`, never as `ERR`: phpredis makes
+//! `false` of that, and libraries written for Redis do not look.
 
 use std::borrow::Cow;
 
@@ -7,7 +10,7 @@ use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
 
 use super::timer::Timer;
 use crate::command::bad_argument::BadArgument;
-use crate::command::in_slot::{self, WRITTEN_BYTES_MAX};
+use crate::command::in_slot;
 use crate::command::spec::{Command, Flags, Place, Refuse, SessionCommand};
 use crate::command::{databases, missing, registry};
 use crate::keyspace::Keyspace;
@@ -17,11 +20,20 @@ use crate::resp::{Args, Reply, Span};
 /// Bytes of each buffer that stay allocated between scripts.
 pub(super) const KEPT_BYTES: usize = 64 << 10;
 
+/// Bytes by which the scripts of one execution may make their slot grow: twice what Lua holds, so
+/// that it can store all that it has read or made. What is only moved does not count. To stop a
+/// script between taking and putting would lose that.
+const GROWTH_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+
+/// How a command begins whose reply would not fit into Lua.
+const TOO_LONG: &[u8] = b"-ERR the reply is longer";
+
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
-const OTHER_SLOT: &str = "ERR Script attempted to access keys that do not hash to the same slot: \
-     give them one {hashtag}, or use one of the databases 16 to 31, each of which is one slot";
-const UNSTEADY: &str = "ERR Script declares no keys, and its first one depends on chance or time: \
-     declare it, give it a fixed {hashtag}, or use one of the databases 16 to 31";
+const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same \
+     slot: give them one {hashtag}, or use one of the databases 16 to 31, each of which is one \
+     slot";
+const UNSTEADY: &str = "CROSSSLOT Script declares no keys, and its first one depends on chance or \
+     time: declare it, give it a fixed {hashtag}, or use one of the databases 16 to 31";
 
 /// What a script may do.
 #[derive(Clone, Copy, Debug)]
@@ -104,6 +116,8 @@ impl Host for Calls<'_, '_, '_> {
         let reply = &mut Reply::new(&mut buffers.reply, resp3).for_script();
         if let Err(text) = reach.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
             reply.error(&text);
+        } else if buffers.reply.starts_with(TOO_LONG) {
+            buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
         }
         &buffers.reply
     }
@@ -127,7 +141,9 @@ impl Reach<'_, '_> {
             let millis = self.timer.time.max.as_millis();
             let fate =
                 if self.has_written { "What it wrote stays" } else { "It has written nothing" };
-            format!("ERR Script ended: it ran longer than {millis} ms (--script-time-max). {fate}.")
+            format!(
+                "LIMIT Script ended: it ran longer than {millis} ms (--script-time-max). {fate}."
+            )
         })
     }
 
@@ -174,7 +190,7 @@ impl Reach<'_, '_> {
     fn check_values(&mut self, args: &Args<'_>) -> Result<(), &'static str> {
         let bytes_of = |key| self.keyspace.entry_bytes(self.keyspace.key(key));
         if args.iter().skip(1).filter_map(bytes_of).sum::<usize>() > MEMORY_BYTES_MAX {
-            return Err("ERR Script asks for more than 64 MiB of values at once.");
+            return Err("LIMIT Script asks for more than 64 MiB of values at once.");
         }
         Ok(())
     }
@@ -189,12 +205,12 @@ impl Reach<'_, '_> {
         }
         let bytes = self.keyspace.slot_bytes();
         let before = *self.bytes_before.get_or_insert(bytes);
-        let written = self.keyspace.recorded_bytes().max(bytes.saturating_sub(before));
         match (self.has_written, self.terms.refusal) {
             (false, Some(text)) if command.needs_memory() => Err(text.into()),
             (false, _) if !self.gauges.begin_writing() => Err(KILLED.into()),
-            _ if command.needs_memory() && written > WRITTEN_BYTES_MAX => {
-                Err("ERR Script has written 32 MiB, and may write no more.".into())
+            _ if command.needs_memory() && bytes > before + GROWTH_BYTES_MAX => {
+                Err("LIMIT Script has added 128 MiB, and may add no more. What it wrote stays."
+                    .into())
             }
             _ => {
                 self.has_written = true;

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_script::{Input, Machine};
 
@@ -33,6 +34,8 @@ pub(crate) struct Scripts {
     gauges: Arc<ScriptGauges>,
     /// Of the slot before the first write of a script in this execution.
     bytes_before: Option<usize>,
+    /// What to tell the operator of the last script that a limit stopped after it had written.
+    cut_short: Option<String>,
     buffers: Buffers,
     reply: Vec<u8>,
 }
@@ -67,6 +70,11 @@ impl Scripts {
         (self.texts, self.machine) = (Texts::default(), None);
         self.gauges.texts.set(0);
         self.gauges.bytes.set(0);
+    }
+
+    /// A warning, if a script was stopped halfway since the last call.
+    pub(crate) fn take_warning(&mut self) -> Option<String> {
+        self.cut_short.take()
     }
 
     /// Ends an execution, whose scripts share their limits. Returns how long they have run.
@@ -130,8 +138,21 @@ impl Scripts {
             wanted: None,
         };
         script.run(input, &mut Calls { reach: &mut reach, buffers }, reply);
-        Ok(reach.wanted)
+        let Reach { has_written, wanted, .. } = reach;
+        if has_written && reply.starts_with(b"-LIMIT ") {
+            self.cut_short = Some(cut_short(text, keyspace.database()));
+        }
+        Ok(wanted)
     }
+}
+
+#[cold]
+fn cut_short(text: &[u8], database: Database) -> String {
+    format!(
+        "script {} met a limit in database {database} after it had written, and what it wrote \
+         stays: its client was told which (see --script-time-max)",
+        piccolo_script::name_of(text)
+    )
 }
 
 fn started<'a>(

@@ -5,10 +5,14 @@ use super::budget::QUEUE_OUT_OF_MEMORY;
 use super::invocation::{Fate, Invocation};
 use super::redirect::misplaced_command;
 use super::select::selectable;
-use crate::command::{Place, SessionCommand, WRITTEN_BYTES_MAX};
+use crate::command::{Place, SessionCommand};
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::task::{Queued, TRANSACTION_BYTES_MAX};
+
+/// Bytes of a transaction in a whole database at most: a change of twice as many has the slot sent
+/// again.
+const WHOLE_BYTES_MAX: usize = 32 << 20;
 
 impl Clients {
     /// Queues a command for EXEC, with its `reply` if that is known; or says why not, and EXEC
@@ -49,7 +53,7 @@ impl Clients {
         let session = self.connections.session(key)?;
         let (door, bytes) = (session.door, session.transaction.as_ref()?.bytes);
         let bytes_max =
-            session.next_database().slot().map_or(TRANSACTION_BYTES_MAX, |_| WRITTEN_BYTES_MAX);
+            session.next_database().slot().map_or(TRANSACTION_BYTES_MAX, |_| WHOLE_BYTES_MAX);
         if bytes + body.len() > bytes_max {
             Some(format!("ERR transaction of more than {} MiB", bytes_max >> 20))
         } else if command.stands_alone() {
