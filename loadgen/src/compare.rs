@@ -115,7 +115,8 @@ impl Comparison {
     fn print(&self, out: &mut dyn Write) -> Result<(), LoadError> {
         let turn = if self.interleaved { "interleaved" } else { "one target after the other" };
         let count = self.targets.first().map_or(0, |row| row.runs.len());
-        writeln!(out, "medians of {count} runs, {turn}; in brackets the least and the most")?;
+        let runs = if count == 1 { "run" } else { "runs" };
+        writeln!(out, "medians of {count} {runs}, {turn}; in brackets the least and the most")?;
         // The processes of a server may be known for some targets only.
         let fullest = self.targets.iter().map(|row| &row.figures).max_by_key(|all| all.len());
         let names: Vec<&str> = fullest.into_iter().flatten().map(|of| of.name.as_str()).collect();

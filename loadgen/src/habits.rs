@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
+use piccolo_program::exit::one_line;
 
 use crate::target::{Kind, Target};
 
@@ -45,6 +46,16 @@ pub(crate) fn spelt_out(mut words: Vec<OsString>) -> Vec<OsString> {
         words.insert(1, "run".into());
     }
     words
+}
+
+/// What is wrong with a command line. A flag that only `redis-benchmark` has is no target, whatever
+/// the parser suggests.
+pub(crate) fn refusal(wrong: &clap::Error) -> String {
+    let told = one_line(wrong);
+    match told.split_once("; to pass ") {
+        Some((unexpected, _)) => format!("{unexpected}: see `loadgen run --help`"),
+        None => told,
+    }
 }
 
 /// Reads `-t`, by which `redis-benchmark` is told its operations.

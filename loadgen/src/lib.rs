@@ -30,7 +30,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
-use piccolo_program::exit::{USAGE, fail, one_line, say};
+use piccolo_program::exit::{USAGE, fail, say};
 use serde::Serialize;
 
 use bench::plan::Plan;
@@ -51,7 +51,7 @@ pub fn run() -> ExitCode {
             say(&none.to_string());
             return ExitCode::from(USAGE);
         }
-        Err(wrong) => return done(Err(LoadError::Usage(one_line(&wrong)))),
+        Err(wrong) => return done(Err(LoadError::Usage(habits::refusal(&wrong)))),
     };
     let mut out = stdout();
     done(match cli.command {

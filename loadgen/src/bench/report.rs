@@ -103,7 +103,8 @@ pub(crate) struct Generator {
 impl Errors {
     fn in_words(&self) -> String {
         let first = self.first.as_deref().unwrap_or("no answer came");
-        format!("{} errors, the first: {}", self.total, first.trim_end())
+        let hint = if first.contains("NOAUTH") { " (give the password with -a)" } else { "" };
+        format!("{} errors, the first: {}{hint}", self.total, first.trim_end())
     }
 }
 
@@ -200,7 +201,9 @@ impl Report {
         writeln!(out, "target       {target}, {ratio}, {keys} keys {}", self.dist)?;
         writeln!(
             out,
-            "load         {connections} connections, pipeline {pipeline}, {threads} threads, {}",
+            "load         {connections} connection{}, pipeline {pipeline}, {threads} thread{}, {}",
+            ending(*connections),
+            ending(*threads),
             self.load()
         )?;
         writeln!(
@@ -273,6 +276,11 @@ impl Report {
 }
 
 const HEADINGS: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
+
+/// Of a noun behind this number.
+fn ending(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
 
 fn print_row(out: &mut dyn Write, name: &str, p: &Percentiles) -> io::Result<()> {
     let cells = [p.p50, p.p90, p.p99, p.p99_9, p.p99_99, p.max];
