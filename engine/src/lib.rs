@@ -24,6 +24,7 @@ pub mod rdb;
 pub mod resp;
 mod seldom;
 pub mod shard;
+mod shell;
 mod slot_set;
 pub mod store;
 pub mod support;

@@ -330,10 +330,13 @@ impl Node {
             Event::Changed { member, was } => {
                 self.lives.see(&member.name, member.id, member.state.is_live());
                 if was != Some(member.state) {
-                    let state = member.state.word();
-                    let word = if member.has_stopped() { "stopped" } else { state };
+                    let how = match member.state {
+                        _ if member.has_stopped() => "is stopped".to_owned(),
+                        State::Left => "has left".to_owned(),
+                        state => format!("is {}", state.word()),
+                    };
                     self.actions.push_back(NodeAction::Say(format!(
-                        "{} ({}, node {}) is {word}",
+                        "{} ({}, node {}) {how}",
                         member.name, member.peer, member.id
                     )));
                 }

@@ -13,7 +13,15 @@ pub(crate) fn names_and(names: &[String], one: &str, more: &str) -> String {
     match names {
         [] => more.to_owned(),
         [name] => format!("{name} {one}"),
-        [first @ .., last] => format!("{} and {last} {more}", first.join(", ")),
+        _ => format!("{} {more}", in_a_row(names)),
+    }
+}
+
+/// Names as a sentence has them: a, b and c.
+pub(crate) fn in_a_row(names: &[String]) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => names.concat(),
     }
 }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
-use super::status::{DiskStatus, MemberState, MemberStatus, MovesHealth, NodeHealth, Status};
+use super::status::{
+    DiskStatus, Founding, MemberState, MemberStatus, MovesHealth, NodeHealth, Status,
+};
 
 /// What `GET /v1/cluster/moves` answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,9 @@ pub struct ClusterReply {
     /// The peer address of a node in its `--join` that is in another cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_seed: Option<String>,
+    /// Until that node has a cluster, if it is to found one with others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding: Option<Founding>,
     /// How many members there are in each state.
     pub members: BTreeMap<String, u32>,
     /// Equal for nodes that agree on the ring.
@@ -74,6 +79,7 @@ impl ClusterReply {
             ready: status.ready,
             not_ready_because: status.not_ready_because.clone(),
             foreign_seed: status.foreign_seed.clone(),
+            founding: status.founding.clone(),
             members: MemberState::ALL
                 .into_iter()
                 .map(|state| (state.word().to_owned(), count(state) as u32))

@@ -202,7 +202,8 @@ const NO_COMPANY: &str = "no other member is there to take the keys: ask again o
 pub(crate) const FORCE: &str = "force=true";
 
 const NO_MAJORITY: &str = "may only be cut off from this node, which sees no majority of the \
-                           members: ask one that does, or say --force (?force=true) if it is gone";
+                           members: ask one that does, or, if it is gone, use --force (by HTTP, \
+                           ?force=true)";
 
 const AWAITED: &str = "may have writes on its disk that nobody else has, and slots wait for it: \
                        start it, or see what `piccolo recover` would go on with";
@@ -212,7 +213,7 @@ const NOT_DEAD: &str = "is not dead: let it leave, or, if it is gone, ask again 
                         at once";
 
 const STOPPED: &str = "has stopped to be started anew: if it stays away the others do without it \
-                       after `--down-grace`, and then it can be removed";
+                       after --down-grace (30 s unless set), and then it can be removed";
 
 const NOT_DEAD_YET: &str = "is not dead yet, but suspect: ask again when `piccolo members` shows \
                             it dead, within some 5 s, or up to some 25 s if several went at once";

@@ -23,6 +23,9 @@ pub struct Status {
     /// The peer address of a node in its `--join` that is in another cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_seed: Option<String>,
+    /// Until it has a cluster, if it is to found one with others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding: Option<Founding>,
     /// Whether it is on its way out.
     pub leaving: bool,
     /// Whether it sees more than half of all members that count: if not, the others may serve on
@@ -57,6 +60,15 @@ pub struct Status {
     /// What the reactor has counted; for metrics alone.
     #[serde(skip)]
     pub counts: ReactorCounts,
+}
+
+/// How far the nodes have come that found a cluster together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Founding {
+    /// How many it takes.
+    pub expected: u16,
+    /// Names of the others that were heard.
+    pub found: Vec<String>,
 }
 
 /// A data directory.

@@ -64,6 +64,7 @@ pub(super) fn status() -> Status {
         ready: true,
         not_ready_because: None,
         foreign_seed: None,
+        founding: None,
         leaving: false,
         members: vec![member("anna", MemberState::Alive), member("ben", MemberState::Alive)],
         ring: vec![owned(0, 8191, "anna"), owned(8192, 16383, "ben")],

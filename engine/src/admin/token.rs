@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs::File;
 use std::hint::black_box;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 /// A shorter one could be guessed.
@@ -11,6 +11,9 @@ const BYTES_MIN: usize = 16;
 const FILE_BYTES_MAX: usize = 1 << 10;
 
 const MAKE: &str = "`(umask 077; openssl rand -hex 16 >FILE)` makes one";
+
+const NO_FILE: &str = "--admin-token and PICCOLO_ADMIN_TOKEN take the name of a file, not the \
+                       token itself, and there is no such file";
 
 /// One word of printable ASCII, which any header can carry.
 #[derive(Clone, PartialEq, Eq)]
@@ -21,13 +24,19 @@ impl Token {
     ///
     /// # Errors
     ///
-    /// What is wrong with the file, in words that show nothing of its content.
+    /// What is wrong with which file, in words that show nothing of a token.
     pub fn read(path: &Path) -> Result<Self, String> {
         let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
-            .map_err(|error| format!("{error}: name the file that holds the token; {MAKE}"))?;
-        Self::parse(&bytes)
+        let read = File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+        let token = match read {
+            Ok(_) => Self::parse(&bytes),
+            Err(error) if error.kind() == ErrorKind::NotFound && may_be_token(path) => {
+                return Err(NO_FILE.to_owned());
+            }
+            Err(error) => Err(format!("{error}: name the file that holds the token; {MAKE}")),
+        };
+        token.map_err(|why| format!("--admin-token {}: {why}", path.display()))
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
@@ -57,6 +66,12 @@ impl Token {
     }
 }
 
+/// Names of files mostly have a dot or begin with a slash; hexadecimal and base64 do not.
+fn may_be_token(path: &Path) -> bool {
+    let word = path.as_os_str().as_encoded_bytes();
+    path.is_relative() && !word.contains(&b'.') && Token::parse(word).is_ok()
+}
+
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token(..)")
@@ -66,6 +81,13 @@ impl fmt::Debug for Token {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_in_place_of_its_file_is_not_shown() {
+        assert_eq!(Token::read(Path::new("0123456789abcdef0123")), Err(NO_FILE.to_owned()));
+        let told = Token::read(Path::new("/no/such/admin.token")).unwrap_err();
+        assert!(told.starts_with("--admin-token /no/such/admin.token: "), "{told}");
+    }
 
     #[test]
     fn a_file_works_as_editors_save_it_or_the_cause_is_named() {

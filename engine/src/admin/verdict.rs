@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use serde::Serialize;
 
 use super::health::ClusterReply;
-use super::status::{DiskState, MemberState, MemberStatus, NodeHealth, WholeDatabase};
-use crate::plural::{counted, names_and};
+use super::status::{DiskState, Founding, MemberState, MemberStatus, NodeHealth, WholeDatabase};
+use crate::plural::{counted, in_a_row, names_and};
+use crate::shell::quoted;
 
 /// Percent of `--max-memory` from which on an operator should know: writes are refused at 100.
 const MEMORY_PERCENT_HIGH: u64 = 90;
@@ -55,7 +56,10 @@ impl Verdict {
     pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
         let (lapsed, members): &(Vec<_>, Vec<_>) =
             &members.iter().cloned().partition(|member| member.lapsed);
-        let mut findings = Vec::from_iter(outage(cluster, members));
+        let outage = outage(cluster, members);
+        // Nobody is ready in an outage. Only who reads its log has more to tell.
+        let is_told = outage.is_some() && !cluster.nodes.iter().any(|node| node.loading);
+        let mut findings = Vec::from_iter(outage);
         findings.extend(two_clusters(cluster));
         findings.extend(cluster.nodes.iter().filter_map(disk));
         findings.extend(diskless(cluster));
@@ -64,7 +68,9 @@ impl Verdict {
         let caches = cluster.nodes.iter().filter(|node| node.evicts);
         findings.extend(caches.flat_map(|node| &node.databases).filter_map(room));
         findings.extend(copies(cluster, members));
-        findings.extend(readiness(cluster));
+        if !is_told {
+            findings.extend(readiness(cluster));
+        }
         findings.extend(not_awaited(lapsed));
         if cluster.moves.paused {
             findings.push(Grade::Ok.since("moves are paused, until `piccolo moves resume`"));
@@ -88,20 +94,10 @@ fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let loading = cluster.nodes.iter().filter(|node| node.loading).count();
     let text = if loading > 0 && (lost + unled > 0 || loading == cluster.nodes.len()) {
         "keys are still being read from disk: wait".to_owned()
-    } else if cluster.cluster.is_none()
-        && cluster.disk.as_ref().is_some_and(|disk| disk.log_bytes > 0)
-    {
-        format!("{} looks for the members that its directory names: wait", cluster.seen_by)
     } else if cluster.cluster.is_none() {
-        format!(
-            "{} has found no cluster: start the nodes that its --join names (its log says how \
-             many it has heard); if all run and none has --expect, give each --expect N",
-            cluster.seen_by
-        )
+        format!("{} {}", cluster.seen_by, search(cluster, members))
     } else if lost > 0 && cluster.disk.is_some() {
-        let (slots, remedy) = (counted(lost as usize, "slot waits", "slots wait"), remedy(members));
-        let keys: u64 = cluster.nodes.iter().map(|node| node.keys_without_majority).sum();
-        format!("{slots} for every member, with {keys} keys on live nodes: {remedy}")
+        roll_call(cluster, members)
     } else if lost > 0 {
         let (slots, remedy) = (slots_have(lost), remedy(members));
         format!("{slots} lost most copies, and commands for their keys fail: {remedy}")
@@ -112,6 +108,42 @@ fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
         return None;
     };
     Some(Grade::Down.since(text))
+}
+
+/// What a node does that has no cluster.
+fn search(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+    if members.is_empty() {
+        "is starting: wait".to_owned()
+    } else if cluster.disk.as_ref().is_some_and(|disk| disk.log_bytes > 0) {
+        "looks for the members that its directory names: wait".to_owned()
+    } else if let Some(Founding { expected, found }) = &cluster.founding {
+        let found = if found.is_empty() { "no other".to_owned() } else { in_a_row(found) };
+        format!(
+            "has found no cluster: that takes {expected} nodes (--expect), and it hears {found}; \
+             start the others, or see its log if they run"
+        )
+    } else {
+        "has found no cluster: start the nodes that its --join names; if all run and none has \
+         --expect, give each --expect N"
+            .to_owned()
+    }
+}
+
+/// With disks, slots go on once every member has said what it holds.
+fn roll_call(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+    let (lost, away) = (cluster.slots_without_majority as usize, away(members));
+    if away.is_empty() {
+        let slots = counted(lost, "slot is", "slots are");
+        return format!("{slots} not served yet: every member runs, so wait, some 15 s at most");
+    }
+    let keys: u64 = cluster.nodes.iter().map(|node| node.keys_without_majority).sum();
+    format!(
+        "{} for {}, which may have later writes than the {} on live nodes: {}",
+        counted(lost, "slot waits", "slots wait"),
+        in_a_row(&away),
+        counted(keys as usize, "key", "keys"),
+        remedy(members)
+    )
 }
 
 /// The names of those who do not answer, and may come back.
@@ -146,26 +178,44 @@ fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {
 
 fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
     let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
-    let mut told = Vec::new();
-    // An outage names the dead itself, with another remedy.
-    if !dead.is_empty() && cluster.slots_without_majority + unled(cluster) == 0 {
+    let (stopped, mut told) = (MemberState::Stopped.names(members), Vec::new());
+    // An outage names those who are away itself, with another remedy.
+    let is_served = cluster.slots_without_majority + unled(cluster) == 0;
+    if !dead.is_empty() && is_served {
         told.push(format!(
-            "{} again under the same name, or give up with `piccolo remove NAME`",
-            names_and(&dead, "is dead: start it", "are dead: start each")
+            "{} again under the same name, or give it up with {}",
+            names_and(&dead, "is dead: start it", "are dead: start each"),
+            removals(&dead)
         ));
     }
     if !silent.is_empty() {
         let who = names_and(&silent, "does not answer", "do not answer");
         told.push(format!("{who}: within some 25 s it is known whether that is for good"));
     }
+    // Without copies it has given its slots away.
+    if !stopped.is_empty() && cluster.slots_short_of_copies > 0 && is_served {
+        told.push(names_and(
+            &stopped,
+            "is stopped: start it again",
+            "are stopped: start them again",
+        ));
+    }
     told.into_iter().map(|text| Grade::Degraded.since(text)).collect()
+}
+
+/// The commands that give these members up.
+fn removals(names: &[String]) -> String {
+    let commands: Vec<_> =
+        names.iter().map(|name| format!("`piccolo remove {}`", quoted(name))).collect();
+    in_a_row(&commands)
 }
 
 fn not_awaited(lapsed: &[MemberStatus]) -> Option<Finding> {
     (!lapsed.is_empty()).then(|| {
-        let who = names_and(&MemberState::Stopped.names(lapsed), "has stopped", "have stopped");
+        let names = MemberState::Stopped.names(lapsed);
+        let (who, removals) = (names_and(&names, "has", "have"), removals(&names));
         Grade::Ok
-            .since(format!("{who}, and the others go on: `piccolo remove NAME` clears the list"))
+            .since(format!("{who} stopped, and the others go on: clear the list with {removals}"))
     })
 }
 
@@ -244,11 +294,12 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
         nodes if nodes < copies as usize => {
             format!("more are made once {} back, or others join", names_and(&stopped, "is", "are"))
         }
-        _ if cluster.moves.total.slots_left > 0 || away.is_empty() => "more are being made".into(),
+        _ if cluster.moves.total.slots_left > 0 => "more are being made".into(),
+        _ if away.is_empty() => "a node has just come or gone; ask again in some seconds".into(),
         // They are not copied elsewhere for a restart.
         _ => {
             let who = names_and(&away, "is", "are");
-            format!("more are made once {who} back, or after `--down-grace`")
+            format!("more are made once {who} back, or after --down-grace (30 s unless set)")
         }
     };
     let text = format!("{} fewer live copies than the {copies} asked for", slots_have(count));
@@ -273,7 +324,9 @@ fn readiness(cluster: &ClusterReply) -> Vec<Finding> {
     let waiting: Vec<String> = waiting.map(|node| node.name.clone()).collect();
     if !waiting.is_empty() {
         let names = names_and(&waiting, "is not ready", "are not ready");
-        told.push(Grade::Ok.since(format!("{names}: `/readyz` of the node says why")));
+        let moves = cluster.moves.paused || cluster.moves.total.slots_left > 0;
+        let why = if moves { "slots are to move" } else { "/readyz at the admin address says why" };
+        told.push(Grade::Ok.since(format!("{names}: {why}")));
     }
     told
 }

@@ -302,10 +302,12 @@ impl Cluster {
         }
         writeln!(
             out,
-            "\nMemory has no limit here. As a cache that makes room by itself, each node:\n"
+            "\nMemory has no limit here. To make a cache that evicts, tell each node:\n"
         )?;
         let cache = "config set maxmemory 100mb maxmemory-policy allkeys-lru";
-        writeln!(out, "  redis-cli -p {} {cache}", first.client().port())?;
+        for ports in &self.ports {
+            writeln!(out, "  redis-cli -p {} {cache}", ports.client().port())?;
+        }
         if let Some(path) = &self.flags.data_dir {
             writeln!(
                 out,

@@ -48,7 +48,7 @@ pub fn get<T: DeserializeOwned>(
         }
     }
     nodes.any(|address| {
-        let answer = exchange_with(nodes.token.as_ref(), "GET", address, path, patience)?;
+        let answer = exchange_with(nodes.token(), "GET", address, path, patience)?;
         let body = accepted(address, answer, 200)?;
         serde_json::from_slice(&body)
             .map_err(|error| not_a_node(address, format!("unexpected JSON: {error}")))
@@ -78,7 +78,7 @@ fn change(method: &str, nodes: &Nodes, path: &str, patience: Duration) -> Result
     if nodes.are_several() {
         get::<IgnoredAny>(nodes, "/version", patience)?;
     }
-    let answer = exchange_with(nodes.token.as_ref(), method, nodes.current(), path, patience)?;
+    let answer = exchange_with(nodes.token(), method, nodes.current(), path, patience)?;
     accepted(nodes.current(), answer, 202).map(drop)
 }
 

@@ -1,13 +1,17 @@
 //! The admin doors that a command may ask, and which of them answers.
 
 use std::cell::Cell;
-use std::path::Path;
+use std::ffi::OsStr;
+use std::path::PathBuf;
 
-use clap::Args;
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use clap::{Arg, Args, Command};
 use piccolo_program::value::is_host_and_port;
 
 use super::error::CliError;
 use crate::admin::Token;
+use crate::shell::quoted;
 
 /// Where a node's admin listener is unless told otherwise.
 const ADMIN_DEFAULT: &str = "127.0.0.1:7381";
@@ -22,11 +26,37 @@ pub struct Nodes {
     pub(super) addresses: Vec<String>,
     /// File of the token that the nodes ask for
     #[arg(long = "admin-token", env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE",
-          value_parser = |path: &str| Token::read(Path::new(path)))]
-    pub(super) token: Option<Token>,
+          value_parser = TokenFileParser)]
+    token: Option<TokenFile>,
     /// The place of the one that answered last.
     #[arg(skip)]
     answered: Cell<usize>,
+}
+
+#[derive(Debug, Clone)]
+struct TokenFile {
+    path: PathBuf,
+    token: Token,
+}
+
+/// The usual refusal repeats the value, which may be the token itself.
+#[derive(Clone, Copy)]
+struct TokenFileParser;
+
+impl TypedValueParser for TokenFileParser {
+    type Value = TokenFile;
+
+    fn parse_ref(
+        &self,
+        _: &Command,
+        _: Option<&Arg>,
+        given: &OsStr,
+    ) -> Result<TokenFile, clap::Error> {
+        let path = PathBuf::from(given);
+        let token =
+            Token::read(&path).map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, why))?;
+        Ok(TokenFile { path, token })
+    }
 }
 
 impl Nodes {
@@ -43,6 +73,28 @@ impl Nodes {
     pub(super) fn are_on_command_line(&self) -> bool {
         let inherited = std::env::var("PICCOLO_ADMIN").unwrap_or_default();
         !self.addresses.is_empty() && self.addresses.join(",") != inherited.trim()
+    }
+
+    pub(super) fn token(&self) -> Option<&Token> {
+        self.token.as_ref().map(|file| &file.token)
+    }
+
+    /// What another command in the same shell needs to reach the current one; each flag behind a
+    /// space.
+    pub(super) fn flags(&self) -> String {
+        let inherited = std::env::var_os("PICCOLO_ADMIN_TOKEN");
+        let path = self.token.as_ref().map(|file| &file.path);
+        let path = path.filter(|path| Some(path.as_os_str()) != inherited.as_deref());
+        let flags = [
+            self.are_on_command_line().then(|| ("admin", self.current().into())),
+            path.map(|path| ("admin-token", path.to_string_lossy())),
+        ];
+        flags
+            .into_iter()
+            .flatten()
+            .map(|(flag, value)| format!(" --{flag} {}", quoted(&value)))
+            .collect::<Vec<_>>()
+            .concat()
     }
 
     /// The one that answered last, or the first.
@@ -74,4 +126,18 @@ impl Nodes {
 fn address(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     is_host_and_port(text).then(|| text.into()).ok_or("write HOST:PORT, such as 127.0.0.1:7381")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_are_given_on_as_a_shell_takes_them() {
+        let token = Token::parse(b"0123456789abcdef").unwrap();
+        let token = Some(TokenFile { path: "Ann's files/token".into(), token });
+        let nodes = Nodes { token, ..Nodes::at("[::1]:7381") };
+        assert_eq!(nodes.flags(), r" --admin '[::1]:7381' --admin-token 'Ann'\''s files/token'");
+        assert_eq!(Nodes::default().flags(), "");
+    }
 }

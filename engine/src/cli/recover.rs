@@ -144,8 +144,8 @@ fn describe(survey: &RecoveryReply, out: &mut dyn Write) -> std::io::Result<()> 
     }
     writeln!(
         out,
-        "Make sure that {} not run: who is only cut off from here serves on, and loses what it \
-         has.",
+        "Make sure that {} not run: a node that is only cut off goes on taking writes, which \
+         are lost.",
         names_and(dead, "does", "do")
     )
 }

@@ -17,6 +17,9 @@ pub(super) struct Survey {
     pub(super) cluster: ClusterReply,
     #[serde(skip)]
     members: Vec<MemberStatus>,
+    /// What another command needs to reach the same node.
+    #[serde(skip)]
+    flags: String,
 }
 
 impl Survey {
@@ -24,7 +27,8 @@ impl Survey {
     pub(super) fn ask(flags: &AskFlags) -> Result<Self, CliError> {
         let cluster = http::get(&flags.admin, "/v1/cluster", http::PATIENCE)?;
         let members: Vec<_> = http::get(&flags.admin, "/v1/cluster/members", http::PATIENCE)?;
-        Ok(Self { verdict: Verdict::of(&cluster, &members), cluster, members })
+        let verdict = Verdict::of(&cluster, &members);
+        Ok(Self { verdict, cluster, members, flags: flags.admin.flags() })
     }
 
     /// Each member that has not left, with what it says of itself if it answers.
@@ -35,14 +39,24 @@ impl Survey {
 
     /// The state with what to do first, and each other finding on a line of its own.
     pub(super) fn headlines(&self, coloured: bool) -> String {
-        let mut texts = self.verdict.findings.iter().map(|finding| finding.text.as_str());
+        let mut texts = self.verdict.findings.iter().map(|finding| self.completed(&finding.text));
         let (word, colour, first) = match self.verdict.state {
-            Grade::Ok => ("OK", 32, None),
+            Grade::Ok if texts.len() == 0 => ("OK", 32, Some("all is well".to_owned())),
+            Grade::Ok => ("OK", 32, Some("every key is served".to_owned())),
             Grade::Degraded => ("DEGRADED", 33, texts.next()),
             Grade::Down => ("DOWN", 31, texts.next()),
         };
         let word = if coloured { format!("\x1b[1;{colour}m{word}\x1b[0m") } else { word.into() };
-        let head = format!("{word}: {}", first.unwrap_or("all is well"));
-        texts.fold(head, |lines, text| lines + "\n* " + text)
+        let head = format!("{word}: {}", first.unwrap_or_default());
+        texts.fold(head, |lines, text| lines + "\n* " + &text)
+    }
+
+    /// Advice whose commands can be pasted as they stand.
+    fn completed(&self, advice: &str) -> String {
+        let part = |(at, text): (usize, &str)| {
+            let is_command = at % 2 == 1 && text.starts_with("piccolo ");
+            [text, if is_command { &self.flags } else { "" }].concat()
+        };
+        advice.split('`').enumerate().map(part).collect::<Vec<_>>().join("`")
     }
 }

@@ -13,6 +13,7 @@ use super::table::Table;
 use super::units::{bytes, latency};
 use super::{AskFlags, Output, terminal};
 use crate::admin::status::{NodeHealth, NodeLoad};
+use crate::plural::counted;
 
 // Sequences of ANSI. None changes a mode of the terminal, so that Ctrl-C leaves nothing to undo.
 const CLEAR_SCREEN: &str = "\x1b[2J";
@@ -83,8 +84,9 @@ fn draw(survey: &Result<Survey, CliError>, coloured: bool, out: &mut dyn Write) 
     let loads = cluster.nodes.iter().filter_map(|node| node.load);
     let rate: u64 = loads.map(|load| u64::from(load.commands_per_second)).sum();
     let keys: u64 = cluster.nodes.iter().map(|node| node.keys).sum();
+    let keys = counted(keys as usize, "key", "keys");
     writeln!(out, "{}\n", survey.headlines(coloured))?;
-    writeln!(out, "total  {rate} ops/s, {keys} keys, as {} sees it", cluster.seen_by)?;
+    writeln!(out, "total  {rate} ops/s, {keys}, as {} sees it", cluster.seen_by)?;
     writeln!(out, "moves  {}\n", described(&cluster.moves))?;
     let mut table =
         Table::new(&["NODE", "STATE", "OPS/S", "P50", "P99", "CLIENTS", "KEYS", "MEMORY"]);

@@ -52,13 +52,8 @@ pub enum ServeError {
         why: String,
     },
     /// The file of the admin token cannot be used.
-    #[error("--admin-token {}: {why}", .path.display())]
-    TokenFile {
-        /// As given.
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
+    #[error("{0}")]
+    TokenFile(String),
     /// The data directory cannot be used.
     #[error("--{flag} {}: {error}", .path.display())]
     Disk {

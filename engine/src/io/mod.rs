@@ -130,9 +130,10 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
 }
 
 fn admin_access(config: &Config) -> Result<admin::Access, ServeError> {
-    let token = config.admin_token.as_ref().map(|path| {
-        admin::Token::read(path).map_err(|why| ServeError::TokenFile { path: path.clone(), why })
-    });
+    let token = config
+        .admin_token
+        .as_ref()
+        .map(|path| admin::Token::read(path).map_err(ServeError::TokenFile));
     Ok(admin::Access { token: token.transpose()?, open_probes: config.admin_open_probes })
 }
 

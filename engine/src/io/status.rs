@@ -14,8 +14,8 @@ use super::log_thread::LogThread;
 use crate::admin::Status;
 use crate::admin::status::WholeDatabase;
 use crate::admin::status::{
-    DiskState, DiskStatus, MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus,
-    ReactorCounts, ShardStatus, SlotRangeStatus,
+    DiskState, DiskStatus, Founding, MemberState, MemberStatus, MovesHealth, NodeHealth,
+    RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
 };
 use crate::node::{Moved, Node, Progress, ToMove};
 use crate::shard::{Gauge, Shared};
@@ -183,6 +183,7 @@ pub(super) fn status(
         ready: not_ready_because.is_none(),
         not_ready_because,
         foreign_seed: node.foreign_seed().map(|seed| seed.to_string()),
+        founding: node.founders().map(|(expected, found)| Founding { expected, found }),
         leaving: node.leaving(),
         majority: node.sees_majority(),
         members: node

@@ -195,15 +195,15 @@ fn room_of_shard(report: &Report, shards: u16) -> Option<u64> {
 fn minority(absent: usize) -> String {
     let gone = counted(absent, "member is gone", "members are gone");
     let what_to_do = if absent == 1 {
-        "held stay away until more than half of all are seen; start it again under its name, or, \
-         once it cannot come back nor be cut off only, give it up"
+        "start it again under its name; only if it is gone for good, and not just cut off, give it \
+         up"
     } else {
-        "held stay away until more than half of all are seen; start those that are gone again \
-         under their names, or, once they cannot come back nor be cut off only, give them up"
+        "start them again under their names; only if they are gone for good, and not just cut off, \
+         give them up"
     };
     format!(
-        "{gone}, and those seen are no majority: slots that only the former {what_to_do} with \
-         `piccolo recover`"
+        "{gone}, and those seen are no majority, so slots without a majority of their copies \
+         wait: {what_to_do} with `piccolo recover`"
     )
 }
 

@@ -26,7 +26,7 @@ fn ask(cluster: &Cluster, at: usize, words: &[&str]) -> Command {
 fn the_last_of_three_goes_on_with_every_key() {
     let mut cluster = Cluster::start("recovery", 3, &[]);
     let well = run_well(&mut ask(&cluster, 1, &["status"]));
-    assert!(well.starts_with("OK: all is well\n"), "{well}");
+    assert!(well.starts_with("OK: "), "{well}");
     let mut client: Client = cluster.nodes[2].connect();
     for at in 0..KEYS {
         assert_eq!(client.call(&["SET", &format!("key:{at}"), &at.to_string()]), Reply::ok());
@@ -83,7 +83,10 @@ fn a_pause_holds_on_every_node_until_it_is_ended() {
     });
     cluster.nodes.push(node);
     let status = run_well(&mut ask(&cluster, 1, &["status"]));
-    assert!(status.contains("* moves are paused, until `piccolo moves resume`\n"), "{status}");
+    assert!(
+        status.contains("* moves are paused, until `piccolo moves resume --admin "),
+        "{status}"
+    );
     run_well(&mut ask(&cluster, 2, &["moves", "resume"]));
     cluster.nodes[2].wait_ready();
     cluster.settle();

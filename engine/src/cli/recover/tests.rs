@@ -50,8 +50,8 @@ fn what_is_lost_is_said_before_anybody_is_given_up() {
          \n\
          84 slots have no copy on any live node, and would begin anew, empty: ALL KEYS IN THEM ARE \
          LOST\n\
-         Make sure that ben does not run: who is only cut off from here serves on, and loses what \
-         it has.\n\
+         Make sure that ben does not run: a node that is only cut off goes on taking writes, which \
+         are lost.\n\
          Give up ben for good? [y/N] "
     );
     assert!(matches!(result, Err(CliError::SaidNo)), "{result:?}");
@@ -118,6 +118,6 @@ fn the_dead_are_given_up_at_once_and_slots_are_waited_for() {
     });
     let mut out = Vec::new();
     recover(&flags(&address, true), None, &mut out).unwrap();
-    assert!(String::from_utf8(out).unwrap().ends_with("it has.\nall slots are served\n"));
+    assert!(String::from_utf8(out).unwrap().ends_with("are lost.\nall slots are served\n"));
     assert_eq!(reactor.join().unwrap(), AdminRequest::Recover(vec!["ben".into()]));
 }

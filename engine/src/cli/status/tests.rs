@@ -1,6 +1,6 @@
 use super::*;
 use crate::admin::Status;
-use crate::admin::status::{DiskState, MovesHealth, WholeDatabase};
+use crate::admin::status::{DiskState, DiskStatus, Founding, MovesHealth, WholeDatabase};
 use crate::cli::tests::{ask, healthy, node};
 
 /// The exit code and the text.
@@ -8,7 +8,7 @@ fn asked(status: Status, output: Output, check: bool, coloured: bool) -> (u8, St
     let (address, _handle, _requests) = node(status);
     let mut out = Vec::new();
     let code = run(&StatusFlags { ask: ask(&address, output), check }, coloured, &mut out);
-    (code.unwrap(), String::from_utf8(out).unwrap())
+    (code.unwrap(), String::from_utf8(out).unwrap().replace(&address, "ADDR"))
 }
 
 fn told(status: Status) -> String {
@@ -25,7 +25,7 @@ fn each_state_has_its_word_and_its_exit_code() {
         let (got, text) = asked(status, Output::Table, true, false);
         assert!(got == code && text.starts_with(beginning), "{got} {text}");
     };
-    check(|s| s.moves_paused = true, 0, "OK: all is well\n* moves are paused");
+    check(|s| s.moves_paused = true, 0, "OK: every key is served\n* moves are paused");
     check(|s| s.nodes[1].memory_limit_bytes = 3 << 20, 3, "DEGRADED: ben uses 100 %");
     let cache =
         |s: &mut Status| (s.nodes[1].memory_limit_bytes, s.nodes[1].evicts) = (3 << 20, true);
@@ -39,12 +39,21 @@ fn each_state_has_its_word_and_its_exit_code() {
         s.members.remove(0);
         s.nodes[1].slots_short_of_copies = 16384;
     };
-    check(alone, 0, "OK: all is well\n* a single node without --data-dir");
+    check(alone, 0, "OK: every key is served\n* a single node without --data-dir");
     check(|s| s.nodes[1].disk_trouble = Some(DiskState::Full), 3, "DEGRADED: the disk of ben is f");
     check(|s| s.nodes[1].loading = true, 3, "DEGRADED: ben reads its log");
     check(|s| (s.nodes[0].loading, s.slots[0].leader) = (true, None), 4, "DOWN: keys are still");
     check(|s| s.slots[0].leader = None, 4, "DOWN: 16384 slots have no leader");
     check(|s| s.cluster = None, 4, "DOWN: anna has found no cluster: start");
+    check(|s| (s.cluster, s.members) = (None, Vec::new()), 4, "DOWN: anna is starting: wait\n\n");
+    let founding = |s: &mut Status| {
+        (s.cluster, s.founding) = (None, Some(Founding { expected: 3, found: vec!["ben".into()] }));
+    };
+    check(
+        founding,
+        4,
+        "DOWN: anna has found no cluster: that takes 3 nodes (--expect), and it hears ben;",
+    );
 }
 
 #[test]
@@ -97,10 +106,33 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].starts_with("DOWN: 16384 slots have lost most copies"), "{text}");
     assert!(lines[0].contains(": start ben again under its name; only if"), "{text}");
-    assert!(lines[0].ends_with("see `piccolo recover`"), "{text}");
-    assert_eq!(lines[1], "* anna is not ready: members have changed");
+    assert!(lines[0].ends_with("see `piccolo recover --admin ADDR`"), "{text}");
+    assert_eq!(lines[1], "", "that nobody is ready is no news");
     assert!(text.contains("\nmembers  1 alive, 1 dead\nslots    0 of 16384 led\n"), "{text}");
     assert!(text.ends_with("\nben   dead   -      -          -     -        -\n"), "{text}");
+}
+
+#[test]
+fn the_command_that_gives_a_dead_node_up_can_be_pasted() {
+    let mut status = healthy();
+    (status.members[1].state, status.slots[0].leader) = (MemberState::Dead, Some("anna".into()));
+    let text = told(status);
+    assert!(text.contains(", or give it up with `piccolo remove ben --admin ADDR`\n"), "{text}");
+}
+
+#[test]
+fn after_an_outage_slots_wait_for_members_by_name_or_only_for_a_moment() {
+    let mut back = healthy();
+    let state = DiskState::Well;
+    back.disk = Some(DiskStatus { directory: "d".into(), state, log_bytes: 1, free_bytes: 1 });
+    (back.nodes[0].slots_without_majority, back.nodes[0].keys_without_majority) = (16384, 1);
+    let text = told(back.clone());
+    assert!(text.starts_with("DOWN: 16384 slots are not served yet: every member runs"), "{text}");
+    back.members[1].state = MemberState::Dead;
+    let text = told(back);
+    let waits =
+        "DOWN: 16384 slots wait for ben, which may have later writes than the 1 key on live";
+    assert!(text.starts_with(waits), "{text}");
 }
 
 #[test]
@@ -109,7 +141,7 @@ fn a_dead_node_with_the_only_copies_has_one_remedy() {
     cache.members[1].state = MemberState::Dead;
     cache.nodes.truncate(1);
     let text = told(cache);
-    assert!(text.contains("`piccolo recover`") && !text.contains("piccolo remove"), "{text}");
+    assert!(text.contains("`piccolo recover") && !text.contains("piccolo remove"), "{text}");
 }
 
 #[test]
@@ -137,8 +169,10 @@ fn who_stopped_to_come_back_is_awaited() {
     let mut restarting = healthy();
     restarting.members[1].state = MemberState::Stopped;
     restarting.nodes.truncate(1);
+    restarting.slots[0].leader = Some("anna".into());
     (restarting.nodes[0].slots_led, restarting.nodes[0].slots_short_of_copies) = (16384, 16384);
     let text = told(restarting);
+    assert!(text.starts_with("DEGRADED: ben is stopped: start it again\n"), "{text}");
     let awaited = "than the 2 asked for: more are made once ben is back, or others join\n";
     assert!(text.contains(awaited), "{text}");
     assert!(text.contains("\nmembers  1 alive, 1 stopped\n"), "{text}");
@@ -149,7 +183,7 @@ fn who_stopped_to_come_back_is_awaited() {
 fn copies_wait_for_those_by_name_who_may_come_back() {
     for (state, advice) in [
         (MemberState::Stopped, "more are made once cleo is back, or after"),
-        (MemberState::Left, "more are being made"),
+        (MemberState::Left, "a node has just come or gone"),
     ] {
         let mut status = healthy();
         let mut third = status.members[1].clone();
@@ -191,7 +225,7 @@ fn moves_copies_and_memory_are_told_in_numbers() {
     for line in [
         "* 1 slot has fewer live copies than the 3 asked for: only 2 nodes are there to hold them; \
          add a node, or lower --replicas",
-        "* moves are paused, until `piccolo moves resume`",
+        "* moves are paused, until `piccolo moves resume --admin ADDR`",
         "DEGRADED: ben uses 100 % of its --max-memory, and refuses writes at 100: raise it, delete \
          keys, or set --evict",
         "moves    10 of 40 slots moved, 5.0 MiB sent; paused (`piccolo moves resume`)",

@@ -1,0 +1,7 @@
+//! Words in commands that a person is to paste.
+
+/// One word for a shell.
+pub(crate) fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|sign| sign.is_ascii_alphanumeric() || "/:.-_".contains(sign));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
