@@ -20,12 +20,20 @@ INSTALL = "dpkg --install --force-depends /packages/*.deb"
 goals = Goals()
 
 
-def programs(folder):
+def example(behind):
+    """The first one behind these words of the guide."""
     guide = (ROOT / "docs/guide/installing.md").read_text()
-    steps = re.search(r"## systemd without packages.*?```sh\n(.*?)```", guide, re.S)[1]
+    return re.search(rf"{re.escape(behind)}.*?```sh\n(.*?)```", guide, re.S)[1]
+
+
+def by_hand():
+    steps = example("## systemd without packages")
+    return "".join(steps.replace("piccolo", name) for name in SERVICES)
+
+
+def programs(folder):
     enter({"/target/release": folder, "/deploy": ROOT / "deploy"})
-    for name in SERVICES:
-        shell(steps.replace("piccolo", name))
+    shell(by_hand())
     shell("install target/release/loadgen /usr/local/bin/")
     use(Path("/etc/systemd/system"))
 

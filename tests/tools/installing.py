@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Installs Piccolo in each way of the guide, and runs it in an empty system folder. Needs root.
+"""Installs Piccolo in each way of the guide, and runs it in an empty system folder, also under
+systemd. Needs root.
 
   git     `cargo install --git` of the last commit, by the names that people type
   crates  `cargo package`, and `cargo install` from nothing but the packed files
@@ -77,7 +78,8 @@ def main():
         began = time.monotonic()
         with tempfile.TemporaryDirectory() as work:
             made = parts[name](Path(work), options)
-            run(*ISOLATED, sys.executable, "tests/tools/installed.py", *made)
+            for tool in ("installed.py", "booted.py"):
+                run(*ISOLATED, sys.executable, f"tests/tools/{tool}", *made)
         print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
 
 

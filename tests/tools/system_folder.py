@@ -9,6 +9,7 @@ PROGRAMS = ("piccolo", "cerializer", "loadgen")
 # Before a command: its mounts, ports and processes are its own, and end with it.
 ISOLATED = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+PLACE = "/run/system"
 # Seconds that anything may take, unoptimised and on a busy machine.
 PATIENCE = 120
 
@@ -17,8 +18,6 @@ mkdir -p usr etc/systemd/system var/lib/dpkg var/log run proc sys dev tmp .writt
 mount -t overlay overlay -o lowerdir=/usr,upperdir=.written,workdir=.work usr
 mount -t tmpfs -o mode=755 tmpfs usr/local
 mkdir usr/local/bin
-mount -t proc proc proc
-mount --rbind /dev dev
 ln -s usr/bin usr/sbin usr/lib usr/lib64 .
 echo root:x:0:0::/:/bin/sh >etc/passwd
 echo root:x:0: >etc/group
@@ -31,18 +30,25 @@ def is_isolated():
     return os.getpid() == 1
 
 
-def enter(shown):
-    """Makes it the root of this process. `shown`: places in it, and folders to be read there."""
+def make(shown):
+    """Returns where it is. `shown`: places in it, and folders to be read there."""
     assert is_isolated(), f"run this behind: {' '.join(ISOLATED)}"
     os.environ.clear()
     os.environ["PATH"] = PATH
     os.umask(0o022)
-    shell("mount -t tmpfs -o mode=755 tmpfs /run")
-    os.chdir("/run")
+    shell(f"mount -t tmpfs tmpfs /run; mkdir {PLACE}; mount -t tmpfs -o mode=755 tmpfs {PLACE}")
+    os.chdir(PLACE)
     shell(LAYOUT)
     for place, folder in shown.items():
         os.makedirs(f".{place}", exist_ok=True)
         subprocess.run(["mount", "--bind", "-o", "ro", folder, f".{place}"], check=True)
+    return PLACE
+
+
+def enter(shown):
+    """Makes it, as the root of this process."""
+    make(shown)
+    shell("mount -t proc proc proc; mount --rbind /dev dev")
     os.chroot(".")
     os.chdir("/")
 
