@@ -7,7 +7,7 @@ use clap::{CommandFactory, Parser};
 use piccolo_cerializer::config::{Config, Flags};
 use piccolo_cerializer::front;
 use piccolo_program::exit::{USAGE, fail, one_line, print};
-use piccolo_program::logger;
+use piccolo_program::{logger, variables};
 
 const PROGRAM: &str = "cerializer";
 
@@ -28,10 +28,11 @@ fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
     };
+    logger::start(config.log_level);
+    variables::warn_of_misspelt::<Flags>("CERIALIZER_");
     if print_config {
         return print(PROGRAM, config.to_toml());
     }
-    logger::start(config.log_level);
     match front::listener::serve(&config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(PROGRAM, &error.to_string(), 1),

@@ -8,9 +8,9 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use piccolo_engine::allocator::Allocator;
 use piccolo_engine::cli::{self, Cli, CliError, Command, dev, terminal};
-use piccolo_engine::config::{Config, ServeFlags, Settings};
+use piccolo_engine::config::{Config, ServeFlags};
 use piccolo_program::exit::{USAGE, fail, one_line, say};
-use piccolo_program::logger;
+use piccolo_program::{logger, variables};
 
 const PROGRAM: &str = "piccolo";
 
@@ -86,12 +86,7 @@ fn serve(flags: ServeFlags, out: &mut Stdout) -> ExitCode {
         Err(error) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
     };
     logger::start(config.log_level);
-    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let misspelt = Settings::misspelt(names);
-    if !misspelt.is_empty() {
-        // No error: whoever starts containers puts names of its own there.
-        log::warn!("no setting is called {}: misspelt?", misspelt.join(", "));
-    }
+    variables::warn_of_misspelt::<ServeFlags>("PICCOLO_");
     if print_config {
         return done(write!(out, "{}", config.to_toml()).map_err(CliError::Output));
     }

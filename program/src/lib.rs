@@ -3,6 +3,7 @@
 //! * [`value`]: values of settings as they are written, and their ranges.
 //! * [`byte_count`]: numbers of bytes with suffixes.
 //! * [`config_file`]: the configuration file.
+//! * [`variables`]: those of the environment that are misspelt.
 //! * [`exit`]: errors of one line, and exit codes.
 //! * [`logger`]: lines on standard error.
 //! * [`manual`]: man pages, and completions for shells.
@@ -16,3 +17,4 @@ pub mod logger;
 pub mod manual;
 pub mod open_files;
 pub mod value;
+pub mod variables;

@@ -1,7 +1,9 @@
 """Web pages, and the token that only reads."""
 
+import subprocess
+
 from examples import blocks, run
-from gateway import ROOT, Gateway, op
+from gateway import CERIALIZER, ROOT, Gateway, op
 
 APP = "https://app.example"
 WRITES = {
@@ -51,6 +53,12 @@ def test_a_browser_uses_the_docs_and_crosses_origins(rest, node, tmp_path, monke
         monkeypatch.setenv("EXAMPLE", page.replace("http://127.0.0.1:8080", open_to_it.url))
         done = run("js", (ROOT / "tests/rest/browser.mjs").read_text(), tmp_path)
     assert done.returncode == 0, done.stderr
+
+
+def test_a_misspelt_variable_is_named_without_its_value(monkeypatch):
+    monkeypatch.setenv("CERIALIZER_TOKN", "secret")
+    told = subprocess.run([CERIALIZER, "--print-config"], capture_output=True, text=True).stderr
+    assert "CERIALIZER_TOKN: misspelt?" in told and "secret" not in told
 
 
 def test_the_read_token_changes_nothing(node):

@@ -213,14 +213,6 @@ impl Settings {
             sync: self.sync.or(lower.sync),
         }
     }
-
-    /// Which of the names of environment variables look like those of settings, and are none.
-    pub fn misspelt(names: impl Iterator<Item = String>) -> Vec<String> {
-        let command = ServeFlags::augment_args(clap::Command::new("serve"));
-        let known =
-            |name: &str| command.get_arguments().any(|flag| flag.get_env() == Some(name.as_ref()));
-        names.filter(|name| name.starts_with("PICCOLO_") && !known(name)).collect()
-    }
 }
 
 /// Templates of units and containers leave a variable empty where they mean none.

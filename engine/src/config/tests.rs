@@ -273,7 +273,10 @@ fn who_says_how_to_start_says_it_for_all_below() {
 #[test]
 fn a_variable_that_is_no_setting_is_named() {
     let names = ["PICCOLO_SHARD", "PICCOLO_SHARDS", "PICCOLO_CONFIG", "PATH", "piccolo_x"];
-    let misspelt = Settings::misspelt(names.into_iter().map(str::to_owned));
+    let misspelt = piccolo_program::variables::misspelt::<ServeFlags>(
+        "PICCOLO_",
+        names.into_iter().map(str::to_owned),
+    );
     assert_eq!(misspelt, ["PICCOLO_SHARD"]);
 }
 
