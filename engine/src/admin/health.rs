@@ -35,7 +35,7 @@ pub struct ClusterReply {
     /// The peer address of a node in its `--join` that is in another cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_seed: Option<String>,
-    /// Until that node has a cluster, if it is to found one with others.
+    /// If that node was started to found a cluster with others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<Founding>,
     /// How many members there are in each state.

@@ -23,7 +23,7 @@ pub struct Status {
     /// The peer address of a node in its `--join` that is in another cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_seed: Option<String>,
-    /// Until it has a cluster, if it is to found one with others.
+    /// If it was started to found a cluster with others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<Founding>,
     /// Whether it is on its way out.
@@ -67,7 +67,7 @@ pub struct Status {
 pub struct Founding {
     /// How many it takes.
     pub expected: u16,
-    /// Names of the others that were heard.
+    /// Names of the others that were heard while there was no cluster.
     pub found: Vec<String>,
 }
 

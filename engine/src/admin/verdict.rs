@@ -280,7 +280,7 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     if count == 0 {
         return None;
     }
-    if count_without_left(members) == 1 {
+    if count_without_left(members) == 1 && cluster.founding.is_none() {
         let text = "a single node without --data-dir: its keys end with it";
         return cluster.disk.is_none().then(|| Grade::Ok.since(text));
     }

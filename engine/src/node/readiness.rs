@@ -99,11 +99,11 @@ impl Node {
         self.ticked.since(member.since) >= self.config.down_grace
     }
 
-    /// While this node is to found a cluster: how many that takes, and the others that it hears.
+    /// If this node is one of several founders: of how many, and those that it hears while there is
+    /// no cluster.
     pub fn founders(&self) -> Option<(u16, Vec<String>)> {
         let expected = self.gossip.expect();
-        (expected > 1 && !self.gossip.cluster().is_some())
-            .then(|| (expected, self.gossip.founders().map(str::to_owned).collect()))
+        (expected > 1).then(|| (expected, self.gossip.founders().map(str::to_owned).collect()))
     }
 
     /// A node of `--join` that is in another cluster, and has not come over since.

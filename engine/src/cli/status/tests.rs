@@ -40,6 +40,17 @@ fn each_state_has_its_word_and_its_exit_code() {
         s.nodes[1].slots_short_of_copies = 16384;
     };
     check(alone, 0, "OK: every key is served\n* a single node without --data-dir");
+    let last = |s: &mut Status| {
+        s.members.remove(0);
+        s.nodes.remove(0);
+        s.nodes[0].slots_short_of_copies = 16384;
+        s.founding = Some(Founding { expected: 3, found: Vec::new() });
+    };
+    check(
+        last,
+        3,
+        "DEGRADED: 16384 slots have fewer live copies than the 2 asked for: only 1 node",
+    );
     check(|s| s.nodes[1].disk_trouble = Some(DiskState::Full), 3, "DEGRADED: the disk of ben is f");
     check(|s| s.nodes[1].loading = true, 3, "DEGRADED: ben reads its log");
     check(|s| (s.nodes[0].loading, s.slots[0].leader) = (true, None), 4, "DOWN: keys are still");
