@@ -95,26 +95,28 @@ impl Machine {
 }
 
 impl Script<'_> {
-    /// Runs it, and appends its reply in RESP to `out`.
+    /// Runs it, and appends its reply in RESP to `out`. Returns whether it was ended: by its host,
+    /// or for want of memory.
     pub fn run<'w>(
         self,
         input: Input<impl ExactSizeIterator<Item = &'w [u8]>>,
         host: &mut dyn Host,
         out: &mut Vec<u8>,
-    ) {
+    ) -> bool {
         let stack = self.machine.state.stack();
         for (name, words) in [(c"KEYS", input.keys), (c"ARGV", input.arguments)] {
             // An empty string takes a value's 16 bytes, and one of a few letters four times that.
             if words.len() > MEMORY_BYTES_MAX / 64 {
-                return write_line(b'-', STARVED.as_bytes(), out);
+                write_line(b'-', STARVED.as_bytes(), out);
+                return true;
             }
             stack.push_list(words);
             stack.set_global(name);
         }
-        self.answer(host, input.resp3, out);
+        self.answer(host, input.resp3, out)
     }
 
-    fn answer(self, host: &mut dyn Host, resp3: bool, out: &mut Vec<u8>) {
+    fn answer(self, host: &mut dyn Host, resp3: bool, out: &mut Vec<u8>) -> bool {
         let Machine { state, note_line, random, .. } = self.machine;
         let (mut run, start) = (Run::new(host, random), out.len());
         state.stack().push_kept(*note_line);
@@ -124,8 +126,10 @@ impl Script<'_> {
             run.end = Some(STARVED.to_owned());
         }
         let stack = state.stack();
-        if !returned || (ReplyWriter { run: &mut run, resp3, out }).value(stack, RESULT, 0).is_err()
-        {
+        let has_failed = !returned
+            || (ReplyWriter { run: &mut run, resp3, out }).value(stack, RESULT, 0).is_err();
+        let is_ended = has_failed && run.end.is_some();
+        if has_failed {
             let mut error = run.end.map_or_else(|| error_text(stack), String::into_bytes);
             let (name, line) = (sha1_smol::Sha1::from(self.text).digest(), run.line.unwrap_or(1));
             error.extend(format!(" script: {name}, on @user_script:{line}.").bytes());
@@ -136,6 +140,7 @@ impl Script<'_> {
         if state.bytes() > LEFT_BYTES_MAX {
             *self.machine = Machine::new(*random);
         }
+        is_ended
     }
 }
 

@@ -83,7 +83,7 @@ impl Shard {
         }
         maintenance.tend(slots, around, &roll);
         slots.tend_history(around.context.now.moment);
-        if let Some(warning) = slots.scripts.take_warning() {
+        if let Some(warning) = slots.scripts.take_warning(around.context.now.moment) {
             around.context.warn(warning);
         }
         if let Some(disk) = &slots.feed.disk {

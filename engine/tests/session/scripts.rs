@@ -109,7 +109,7 @@ fn neither_flushdb_nor_a_transaction_lets_scripts_write_more() {
 
 /// phpredis hides an `ERR`.
 #[test]
-fn what_redis_would_not_refuse_has_another_code_than_err() {
+fn limits_that_redis_lacks_have_another_code_than_err() {
     let fill = "for i = 1, 70 do redis.call('rpush', 'l', ('x'):rep(2^20)) end";
     for (script, code) in [
         ("redis.call('get', 'a') redis.call('get', 'b')", "-CROSSSLOT "),
@@ -124,11 +124,11 @@ fn what_redis_would_not_refuse_has_another_code_than_err() {
 }
 
 #[test]
-fn unpack_ends_about_where_that_of_redis_does() {
-    let counts = [8000, 8001]
+fn unpack_ends_where_that_of_redis_does() {
+    let counts = [7999, 8000]
         .map(|count| format!("EVAL \"return select('#', unpack({{}}, 1, {count}))\" 0\n"));
     let said = told(&counts.concat()).0;
-    assert!(said.starts_with(":8000\n-ERR user_script:1: too many results to unpack"), "{said}");
+    assert!(said.starts_with(":7999\n-ERR user_script:1: too many results to unpack"), "{said}");
 }
 
 #[test]

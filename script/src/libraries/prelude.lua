@@ -98,8 +98,11 @@ end
 
 -- Luau spreads a million values, Redis 8000: Dramatiq tries until it fails, at each start.
 function globals.unpack(list, first, last)
-    local to = tonumber(last) or type(list) == "table" and #list or 0
-    if to - (tonumber(first) or 1) >= 8000 then error("too many results to unpack", 2) end
+    if type(list) ~= "table" then
+        error("invalid argument #1 to 'unpack' (table expected, got " .. type(list) .. ")", 2)
+    end
+    local count = (tonumber(last) or #list) - (tonumber(first) or 1) + 1
+    if count >= 8000 then error("too many results to unpack", 2) end
     return spread(list, first, last)
 end
 

@@ -1,7 +1,7 @@
 //! The commands that a script calls: which it may, and their execution on its slot.
 //!
-//! What Redis would not refuse is refused as `LIMIT` or `CROSSSLOT`, never as `ERR`: phpredis makes
-//! `false` of that, and libraries written for Redis do not look.
+//! Limits of scripts that Redis does not have are told as `LIMIT` or `CROSSSLOT`, not as `ERR`:
+//! phpredis makes `false` of that, and libraries written for Redis do not look.
 
 use std::borrow::Cow;
 
@@ -97,6 +97,8 @@ pub(super) struct Reach<'a, 'k> {
     /// Of the slot before the first write of this script, or of another of its transaction.
     pub(super) bytes_before: &'a mut Option<usize>,
     pub(super) has_written: bool,
+    /// Whether a call was refused for a limit; the script may have caught that.
+    pub(super) has_met_limit: bool,
     /// Whether it has declared or used a key of its slot.
     pub(super) is_placed: bool,
     /// The slot of its first key, if that was looked for.
@@ -119,6 +121,7 @@ impl Host for Calls<'_, '_, '_> {
         } else if buffers.reply.starts_with(TOO_LONG) {
             buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
         }
+        reach.has_met_limit |= buffers.reply.starts_with(b"-LIMIT");
         &buffers.reply
     }
 

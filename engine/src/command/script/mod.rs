@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
 use piccolo_script::{Input, Machine};
 
 use crate::keyspace::Keyspace;
 use crate::measures::scripts::ScriptGauges;
 use crate::resp::{Args, Reply, number};
+use crate::seldom::Seldom;
 pub(crate) use calls::Terms;
 use calls::{Buffers, Calls, KEPT_BYTES, Reach};
 use texts::{Name, Texts};
@@ -36,6 +38,7 @@ pub(crate) struct Scripts {
     bytes_before: Option<usize>,
     /// What to tell the operator of the last script that a limit stopped after it had written.
     cut_short: Option<String>,
+    warnings: Seldom,
     buffers: Buffers,
     reply: Vec<u8>,
 }
@@ -72,9 +75,9 @@ impl Scripts {
         self.gauges.bytes.set(0);
     }
 
-    /// A warning, if a script was stopped halfway since the last call.
-    pub(crate) fn take_warning(&mut self) -> Option<String> {
-        self.cut_short.take()
+    /// Now and then a warning, if a script was stopped halfway since the last one.
+    pub(crate) fn take_warning(&mut self, now: Moment) -> Option<String> {
+        self.cut_short.take_if(|_| self.warnings.may(now))
     }
 
     /// Ends an execution, whose scripts share their limits. Returns how long they have run.
@@ -134,12 +137,13 @@ impl Scripts {
             gauges,
             bytes_before,
             has_written: false,
+            has_met_limit: false,
             is_placed,
             wanted: None,
         };
-        script.run(input, &mut Calls { reach: &mut reach, buffers }, reply);
-        let Reach { has_written, wanted, .. } = reach;
-        if has_written && reply.starts_with(b"-LIMIT ") {
+        let is_ended = script.run(input, &mut Calls { reach: &mut reach, buffers }, reply);
+        let Reach { has_written, has_met_limit, wanted, .. } = reach;
+        if has_written && (is_ended || has_met_limit) {
             self.cut_short = Some(cut_short(text, keyspace.database()));
         }
         Ok(wanted)
@@ -150,7 +154,7 @@ impl Scripts {
 fn cut_short(text: &[u8], database: Database) -> String {
     format!(
         "script {} met a limit in database {database} after it had written, and what it wrote \
-         stays: its client was told which (see --script-time-max)",
+         stays: time (--script-time-max), memory, or the length of a reply",
         piccolo_script::name_of(text)
     )
 }
