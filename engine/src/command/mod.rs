@@ -16,6 +16,7 @@ pub(crate) mod combine;
 mod containers;
 mod counters;
 pub(crate) mod databases;
+mod deletions;
 mod expiry;
 mod failure;
 mod in_slot;

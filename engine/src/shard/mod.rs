@@ -168,9 +168,8 @@ impl Shard {
                 }
             }
             Control::Found(cluster) => {
-                around.context.enter(cluster);
-                slots.end_replay(&mut around.context);
-                slots.found(around);
+                self.control(Control::Enter { cluster, create: true });
+                self.slots.expect_copies(&self.around.context);
             }
             Control::Keys(keys) => around.peers.handshake.keys = Some(keys),
             Control::Members(members) => {

@@ -4,11 +4,13 @@
 use piccolo_engine::disk::SyncPolicy;
 use piccolo_engine::node::Keeps;
 use piccolo_engine::shard::MoveBudget;
+use piccolo_tests::client::Op;
 use piccolo_tests::cluster::Begin;
 use piccolo_tests::for_seeds;
+use piccolo_tests::reply::command;
 use piccolo_tests::world::World;
 
-use crate::{SECOND, SEEDS, no_errors};
+use crate::{SECOND, SEEDS, no_errors, snapshots};
 
 const FOUNDERS: [usize; 3] = [0, 1, 2];
 
@@ -37,7 +39,11 @@ fn write_and_lose_a_leader(world: &mut World) {
     no_errors(world);
     let written = world.history.registers.iter().find(|register| register.known() > 0);
     let victim = world.server_of(written.expect("clients have written").slot());
-    let victim = victim.expect("it is served");
+    lose(world, victim.expect("it is served"));
+}
+
+/// All that was acknowledged is there without it.
+fn lose(world: &mut World, victim: usize) {
     world.kill(victim);
     set_pace(world, MoveBudget::STEPS_PER_SECOND);
     let other = world.running()[0];
@@ -71,17 +77,40 @@ fn what_is_acknowledged_just_after_an_outage_outlives_a_disk() {
 }
 
 #[test]
-fn a_founder_whose_fellows_are_gone_takes_writes_alone() {
-    for_seeds("a_founder_whose_fellows_are_gone_takes_writes_alone", SEEDS, |seed| {
+fn a_founder_takes_writes_alone_only_while_its_fellows_are_silent() {
+    for_seeds("a_founder_takes_writes_alone_only_while_its_fellows_are_silent", SEEDS, |seed| {
         let mut world = World::with_copies(seed, &[1, 2, 1], 3);
         start_founders(&mut world);
         let founder = world.served_by()[0].unwrap();
-        FOUNDERS.into_iter().filter(|host| *host != founder).for_each(|host| world.kill(host));
+        for fellow in FOUNDERS.into_iter().filter(|host| *host != founder) {
+            world.pause(fellow, 4 * SECOND);
+        }
         world.checkers.slow = true;
         world.add_busy_clients(2, &[founder], 10);
-        world.run(4 * SECOND);
+        world.run(7 * SECOND / 2);
+        assert!(
+            world.history.registers.iter().any(|register| register.known() > 0),
+            "{}",
+            world.describe()
+        );
         world.quiet_clients();
-        world.audit();
+        world.run(3 * SECOND);
+        world.overwrite_all(founder);
+        lose(&mut world, founder);
+    });
+}
+
+/// Test suites start a cluster, and flush it.
+#[test]
+fn deletions_in_empty_slots_wait_for_no_copy() {
+    for_seeds("deletions_in_empty_slots_wait_for_no_copy", SEEDS, |seed| {
+        let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+        start_founders(&mut world);
+        let client = world.add_reader(0);
+        world.clients[client].script.push_back((command(&[b"FLUSHALL"]), Op::Said("OK")));
+        world.stir(client, 0);
+        world.quiet_clients();
         no_errors(&world);
+        assert!(snapshots(&world).iter().sum::<u64>() < 20, "{:?}", snapshots(&world));
     });
 }

@@ -150,6 +150,7 @@ impl Moves {
             if slots.lacks_copy(slot) && slots.step_of(around, slot).is_some_and(can_go) {
                 self.hurried.insert(slot);
                 self.queue.urgent.remove(slot);
+                self.queue.patient.remove(slot);
                 if !self.under_way.contains(&slot) {
                     self.under_way.push(slot);
                 }

@@ -59,6 +59,11 @@ impl<'a> Work<'a> {
         any_command(self.head.kind, self.body, Command::is_write)
     }
 
+    /// Whether any of them may do more than delete.
+    pub(crate) fn may_create(&self) -> bool {
+        any_command(self.head.kind, self.body, |one| one.is_write() && !one.only_deletes())
+    }
+
     /// The request that asks a peer for it `now`: nodes have no time in common.
     #[inline]
     pub(crate) fn request(&self, id: u64, now: Moment) -> Request<'a> {

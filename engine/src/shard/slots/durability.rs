@@ -25,20 +25,6 @@ use crate::store::record::{self, Record};
 /// Part of the greatest backlog that is forgotten at each look: half of it in some four seconds.
 const BACKLOG_FADES: u64 = 128;
 
-/// Commands that write nothing but that keys are gone.
-const DELETIONS: [&str; 10] = [
-    "del",
-    "unlink",
-    "getdel",
-    "delifeq",
-    "delex",
-    "flushall",
-    "flushdb",
-    "slot.clear",
-    "slot.clearall",
-    "n.delete",
-];
-
 /// What the slots of a shard have to do with the disk.
 #[derive(Debug)]
 pub(crate) struct Durability {
@@ -141,7 +127,7 @@ impl Durability {
     /// Why a command is refused, if it is. On a full disk keys can still be deleted: that takes
     /// less room than it spares the next rewrite.
     pub(super) fn refusal_of(&self, command: &Command) -> Option<DiskTrouble> {
-        let deletes = |trouble| trouble == DiskTrouble::Full && DELETIONS.contains(&command.name);
+        let deletes = |trouble| trouble == DiskTrouble::Full && command.only_deletes();
         self.journal.trouble().filter(|trouble| command.is_write() && !deletes(*trouble))
     }
 
@@ -187,7 +173,6 @@ mod tests {
     use piccolo_schema::ids::ClusterId;
 
     use super::*;
-    use crate::command::{find, find_internal};
     use crate::disk::DiskSettings;
     use crate::disk::message::DiskNews;
     use crate::shard::testing::{alone, connect, say};
@@ -247,13 +232,5 @@ mod tests {
         }
         assert_eq!(say(&mut shard, client, "DEL a\nFLUSHALL"), ":1\r\n+OK\r\n");
         assert_eq!(say(&mut shard, client, "EXISTS b"), ":0\r\n");
-        for name in DELETIONS {
-            assert!(
-                find(name.as_bytes())
-                    .or(find_internal(name.as_bytes()))
-                    .is_some_and(Command::is_write),
-                "{name}"
-            );
-        }
     }
 }

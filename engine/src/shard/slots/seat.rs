@@ -13,7 +13,8 @@ use crate::shard::mesh::work::{Asker, DEADLINE, Head, Source, Work};
 use crate::store::tally::CountedTable;
 use crate::store::{Tables, prefetch};
 
-/// Bytes of work that a slot holds while its lead moves at most; more is refused to the asker.
+/// Bytes of work that a slot holds at most, but for one command of any length; more is refused to
+/// the asker.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// One slot in its shard. Small, since there are thousands, and what is looked at for every
@@ -169,7 +170,7 @@ impl Seat {
     /// Keeps work until it is known who serves. Returns false if too much waits already.
     pub(crate) fn hold(&mut self, work: &Work<'_>, asker: Asker) -> bool {
         let moving = self.moving();
-        if moving.held_bytes + work.body.len() > HELD_BYTES_MAX {
+        if !moving.held.is_empty() && moving.held_bytes + work.body.len() > HELD_BYTES_MAX {
             return false;
         }
         moving.held_bytes += work.body.len();
@@ -218,7 +219,14 @@ impl Seat {
         self.moving.as_ref().is_some_and(|moving| moving.lacks_copy)
     }
 
-    /// They wait no longer.
+    /// Whether `work` is such a write. To delete in an empty slot changes nothing: a flush would
+    /// have all slots copied first.
+    #[inline]
+    pub(super) fn needs_copy_for(&self, work: &Work<'_>) -> bool {
+        self.lacks_copy() && if self.table.is_empty() { work.may_create() } else { work.writes() }
+    }
+
+    /// Writes wait for none.
     pub(super) fn expect_no_copy(&mut self) {
         if let Some(moving) = &mut self.moving {
             moving.lacks_copy = false;

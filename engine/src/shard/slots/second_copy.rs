@@ -9,12 +9,15 @@ use piccolo_schema::ids::Slot;
 use super::Slots;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
-use crate::shard::context::members::NodeView;
 use crate::shard::context::settings::Acks;
 
 impl Slots {
-    /// The slot at `place` has begun here, beside members that are to have copies.
-    pub(super) fn expect_copy(&mut self, context: &Context, place: usize) {
+    /// All slots have begun here, at the founder of a cluster that knows no other member yet.
+    pub(crate) fn expect_copies(&mut self, context: &Context) {
+        (0..self.seats.len()).for_each(|place| self.expect_copy(context, place));
+    }
+
+    fn expect_copy(&mut self, context: &Context, place: usize) {
         if context.settings.acks == Acks::Majority {
             self.seats[place].moving().lacks_copy = true;
         }
@@ -33,7 +36,7 @@ impl Slots {
     }
 
     /// A write has come to the slot at `place`, which lacks its second voter. Returns whether it
-    /// has to wait: not if nobody is there to become one, as with a leader of two that goes on
+    /// has to wait: not while nobody is there to become one, as with a leader of two that goes on
     /// alone.
     #[cold]
     pub(super) fn asks_for_copy(&mut self, around: &Around, place: usize) -> bool {
@@ -41,18 +44,20 @@ impl Slots {
         let waits = !around.context.wish.settled || self.may_get_copy(around, slot);
         if waits {
             self.marks.awaited.insert(slot);
-        } else {
+        } else if around.context.members.peers.is_empty() {
             self.seats[place].expect_no_copy();
         }
         waits
     }
 
     /// Who is still coming in has no place on the ring, and takes one as soon as all slots are led.
+    /// Gossip is asked beside the links: who froze before its first heartbeat never falls silent.
     fn may_get_copy(&self, around: &Around, slot: Slot) -> bool {
-        let comes = |node: &&NodeView| node.state == State::Joining && node.weight > 0;
-        let coming = around.context.members.nodes.iter().filter(comes).map(|node| node.id);
         let owners = self.owners(&around.context, slot);
-        owners.iter().copied().chain(coming).any(|node| around.presence(node) == Presence::Here)
+        around.context.members.nodes.iter().any(|node| {
+            let is_owner = node.state == State::Alive && owners.contains(&node.id);
+            (is_owner || node.state == State::Joining) && around.presence(node.id) == Presence::Here
+        })
     }
 
     /// The replica at `place` has another role or config than before.

@@ -34,9 +34,10 @@ impl Slots {
             return self.bounce(around, place, work, asker);
         }
         let free = !seat.has_held() && !self.allowance.is_used_up() && !self.feed.holds_back(work);
-        let is_sole_write = seat.lacks_copy() && work.writes();
+        let needs_copy = seat.needs_copy_for(work);
         let serves = self.may_serve(&around.context, place);
-        if serves && free && !(is_sole_write && self.asks_for_copy(around, place)) {
+        let awaits_copy = serves && needs_copy && self.asks_for_copy(around, place);
+        if serves && free && !awaits_copy {
             self.execute(around, place, work, asker);
         } else if self.seats[place].takes() {
             self.busy.insert(work.head.slot);
@@ -45,10 +46,7 @@ impl Slots {
             }
             // Nothing is refused only to keep a turn short.
             while serves && self.take_up(around, place, true) {}
-            if !serves
-                || self.seats[place].has_held()
-                || is_sole_write && self.lacks_copy(work.head.slot)
-            {
+            if !serves || awaits_copy || self.seats[place].has_held() {
                 return around.refuse(asker, ClusterError::Busy);
             }
             self.execute(around, place, work, asker);
@@ -277,7 +275,7 @@ impl Slots {
             return false;
         };
         self.feed.holds_back(&work)
-            || seat.lacks_copy() && work.writes() && self.asks_for_copy(around, place)
+            || seat.needs_copy_for(&work) && self.asks_for_copy(around, place)
     }
 }
 

@@ -45,12 +45,6 @@ impl Slots {
         }
     }
 
-    /// The same as the founder of a cluster, whose other members are about to come in.
-    pub(crate) fn found(&mut self, around: &mut Around) {
-        self.begin_all(around);
-        (0..self.seats.len()).for_each(|place| self.expect_copy(&around.context, place));
-    }
-
     /// Begins a slot as its only voter, with what the shelf has of it, if anything. `before` is the
     /// highest era and term that it is known to have had.
     pub(crate) fn begin(&mut self, around: &mut Around, slot: Slot, before: Option<(Era, Term)>) {

@@ -1,0 +1,38 @@
+//! Commands that are let through where other writes are not.
+
+use super::Command;
+
+/// Commands that write nothing but that keys are gone.
+const DELETIONS: [&str; 10] = [
+    "del",
+    "unlink",
+    "getdel",
+    "delifeq",
+    "delex",
+    "flushall",
+    "flushdb",
+    "slot.clear",
+    "slot.clearall",
+    "n.delete",
+];
+
+impl Command {
+    /// Whether it writes nothing but that keys are gone.
+    pub(crate) fn only_deletes(&self) -> bool {
+        DELETIONS.contains(&self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{find, find_internal};
+
+    #[test]
+    fn each_is_the_name_of_a_write() {
+        for name in DELETIONS {
+            let command = find(name.as_bytes()).or(find_internal(name.as_bytes()));
+            assert!(command.is_some_and(Command::is_write), "{name}");
+        }
+    }
+}
