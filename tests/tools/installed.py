@@ -32,8 +32,9 @@ def by_hand():
 
 
 def programs(folder):
+    steps = by_hand()
     enter({"/target/release": folder, "/deploy": ROOT / "deploy"})
-    shell(by_hand())
+    shell(steps)
     shell("install target/release/loadgen /usr/local/bin/")
     use(Path("/etc/systemd/system"))
 
