@@ -130,7 +130,15 @@ impl Comparison {
                 columns.push(row.column(head, &names, |figure| figure.ratio));
             }
         }
-        side_by_side(&columns).try_for_each(|line| Ok(writeln!(out, "{}", line.trim_end())?))
+        for line in side_by_side(&columns) {
+            writeln!(out, "{}", line.trim_end())?;
+        }
+        for row in &self.targets {
+            if let Some(reason) = row.runs.iter().find_map(|run| run.reasons.first()) {
+                writeln!(out, "INVALID at {}: {reason}", row.name)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -160,7 +160,7 @@ fn count_without_left(members: &[MemberStatus]) -> usize {
 fn remedy(members: &[MemberStatus]) -> String {
     let away = away(members);
     if away.is_empty() {
-        return "they go on within some 15 s once all nodes are back under their names".to_owned();
+        return "they go on within some 15 s if every node runs, and has kept its name".to_owned();
     }
     let whom = names_and(&away, "again under its name", "again under their names");
     let is_outnumbered = 2 * away.len() > count_without_left(members);

@@ -133,7 +133,7 @@ pub enum CliError {
         seconds: u64,
     },
     /// Another process listens on a port that `dev` needs.
-    #[error("address in use: {address} (another Redis or Piccolo? use --{flag})")]
+    #[error("address in use: {address} ({}? use --{flag})", holder(flag))]
     AddressInUse {
         /// The flag by which another one is taken.
         flag: &'static str,
@@ -197,6 +197,11 @@ pub enum CliError {
     /// The answer could not be written.
     #[error("cannot write the answer: {0}")]
     Output(io::Error),
+}
+
+/// Who is likely to have the port that this flag names.
+fn holder(flag: &str) -> &'static str {
+    if flag == "rest-port" { "a web server" } else { "another Redis or Piccolo" }
 }
 
 fn last_words(spoke: bool) -> &'static str {

@@ -14,8 +14,8 @@ const NAMED_MAX: usize = 8;
 
 /// Where nodes found their cluster together --create is no advice: it would make a second one.
 const WAITS: &str = "without --expect this node waits until one does, and so it does if --join \
-                     lacks its --host: check the addresses, or, if there is no cluster yet and no \
-                     node has --expect, start one node with --create";
+                     lacks its --host: check the addresses, or, if there is no cluster and no node \
+                     has --expect, give each --expect N, or one --create";
 
 /// No cluster was found for a while.
 pub(super) fn no_cluster(gossip: &Gossip) -> String {
@@ -150,7 +150,7 @@ mod tests {
         let none = nobody_answers(&[], 0, &[]);
         assert!(none.contains("but this node's own") && none.contains("waits until"), "{none}");
         assert!(
-            none.contains("no cluster yet and no node has --expect, start one node with --create"),
+            none.contains("no node has --expect, give each --expect N, or one --create"),
             "{none}"
         );
         let two = nobody_answers(&seeds[..2], 3, &[]);

@@ -171,7 +171,7 @@ fn slots_whose_nodes_are_back_come_by_themselves() {
     let mut back = healthy();
     (back.nodes[0].slots_led, back.nodes[0].slots_without_majority) = (0, 8192);
     let text = told(back);
-    assert!(text.contains("keys fail: they go on within some 15 s once all nodes"), "{text}");
+    assert!(text.contains("keys fail: they go on within some 15 s if every node runs"), "{text}");
     assert!(!text.contains("recover"), "{text}");
 }
 
