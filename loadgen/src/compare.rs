@@ -116,8 +116,8 @@ impl Comparison {
         let turn = if self.interleaved { "interleaved" } else { "one target after the other" };
         let count = self.targets.first().map_or(0, |row| row.runs.len());
         let runs = if count == 1 { "run" } else { "runs" };
-        writeln!(out, "medians of {count} {runs}, {turn}; in brackets the least and the most")?;
-        writeln!(out, "a ratio is the median of those of each turn")?;
+        let of = "of the runs, and of their ratios; in brackets the least and the most";
+        writeln!(out, "{count} {runs}, {turn}: medians {of}")?;
         // The processes of a server may be known for some targets only.
         let fullest = self.targets.iter().map(|row| &row.figures).max_by_key(|all| all.len());
         let names: Vec<&str> = fullest.into_iter().flatten().map(|of| of.name.as_str()).collect();
