@@ -3,7 +3,7 @@
 //! `shard_count [disk] TURNS [get|set PIPELINE]...`: fills a shard with keys, then takes that many
 //! turns of each pipeline, one after the other. Everything is fixed, the seed of the hash too, so
 //! that callgrind counts the same every time. It counts what is inside of [`take_turns`], and
-//! `tests/tools/instructions.py` holds that against the bar.
+//! `tests/instructions/instructions.py` holds that against the bar.
 
 #[path = "mod.rs"]
 mod driven;

@@ -1,4 +1,4 @@
-//! Files put together byte by byte. Those of real servers are read in `tests/cases`.
+//! Files put together byte by byte. Those of real servers are read in `tests/system`.
 
 use std::io::BufReader;
 

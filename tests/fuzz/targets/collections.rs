@@ -1,7 +1,7 @@
-//! `tests/cases/hostile/collections.rs`, fuzzed.
+//! `tests/fuzz/checks/collections.rs`, fuzzed.
 #![no_main]
 
-#[path = "../../cases/hostile/collections.rs"]
+#[path = "../checks/collections.rs"]
 mod collections;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

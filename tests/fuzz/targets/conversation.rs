@@ -1,7 +1,7 @@
-//! `tests/cases/hostile/conversation.rs`, fuzzed.
+//! `tests/fuzz/checks/conversation.rs`, fuzzed.
 #![no_main]
 
-#[path = "../../cases/hostile/conversation.rs"]
+#[path = "../checks/conversation.rs"]
 mod conversation;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| conversation::hear(bytes));

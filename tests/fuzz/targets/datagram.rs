@@ -1,7 +1,7 @@
-//! `tests/cases/hostile/datagram.rs`, fuzzed.
+//! `tests/fuzz/checks/datagram.rs`, fuzzed.
 #![no_main]
 
-#[path = "../../cases/hostile/datagram.rs"]
+#[path = "../checks/datagram.rs"]
 mod datagram;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| datagram::hear(bytes));

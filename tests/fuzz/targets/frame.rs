@@ -1,7 +1,7 @@
-//! `tests/cases/hostile/frame.rs`, fuzzed.
+//! `tests/fuzz/checks/frame.rs`, fuzzed.
 #![no_main]
 
-#[path = "../../cases/hostile/frame.rs"]
+#[path = "../checks/frame.rs"]
 mod frame;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| frame::hear(bytes));

@@ -1,7 +1,7 @@
-//! `tests/cases/hostile/log.rs`, fuzzed.
+//! `tests/fuzz/checks/log.rs`, fuzzed.
 #![no_main]
 
-#[path = "../../cases/hostile/log.rs"]
+#[path = "../checks/log.rs"]
 mod log;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

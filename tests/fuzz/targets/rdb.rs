@@ -1,7 +1,7 @@
-//! `tests/cases/hostile/rdb.rs`, fuzzed.
+//! `tests/fuzz/checks/rdb.rs`, fuzzed.
 #![no_main]
 
-#[path = "../../cases/hostile/rdb.rs"]
+#[path = "../checks/rdb.rs"]
 mod rdb;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| rdb::hear(bytes));

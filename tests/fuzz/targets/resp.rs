@@ -1,7 +1,7 @@
-//! `tests/cases/hostile/resp.rs`, fuzzed.
+//! `tests/fuzz/checks/resp.rs`, fuzzed.
 #![no_main]
 
-#[path = "../../cases/hostile/resp.rs"]
+#[path = "../checks/resp.rs"]
 mod resp;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| resp::hear(bytes));

@@ -3,7 +3,7 @@
 
   suites    their own test suites, on redis-server and here: what passes there must pass here.
             limits, and the test of smove() of django-redis, run in database 16 (elsewhere.py)
-  examples  the programs of tests/clients/applications, which check their results
+  examples  the programs of tests/compat/clients/applications, which check their results
   changes   those again and again, and 50 threads that count under a lock, while a node joins,
             one leaves and one is killed; then each suite again and again through the same. A test
             that meets the kill may see UNKNOWN or a key end in the pause: it is named, and repeated

@@ -145,5 +145,5 @@ fn the_rule_for_memory_is_what_the_ring_gives_each_while_one_node_is_missing() {
     };
     assert_eq!(percent(3), percent(4));
     let row = [4, 5, 7, 10].map(percent).join(" | ");
-    assert!(include_str!("../../../docs/guide/operating.md").contains(&row), "{row}");
+    assert!(include_str!("../../docs/guide/operating.md").contains(&row), "{row}");
 }

@@ -15,7 +15,7 @@ use crate::harness::Process;
 use crate::harness::process::run_well;
 use crate::harness::tools::{client_program, node_modules, python};
 
-/// Programs in `tests/clients`.
+/// Programs in `tests/compat/clients`.
 pub(super) const SCRIPTS: [&str; 5] =
     ["redis_py.py", "redis_cli.py", "redis_benchmark.py", "ioredis.js", "node_redis.js"];
 
@@ -166,7 +166,7 @@ pub(super) fn counts(script: &str) -> bool {
     script != "redis_benchmark.py"
 }
 
-/// What a program in `tests/clients` finds.
+/// What a program in `tests/compat/clients` finds.
 #[track_caller]
 pub(super) fn count_script(script: &str, mode: Mode, nodes: [SocketAddr; 2]) -> Count {
     let said = run_well(&mut command(script, mode, "count", nodes));

@@ -7,7 +7,7 @@ use crate::harness::{Cluster, Reply};
 
 #[test]
 fn they_stand_here_as_on_the_page() {
-    let blocks = include_str!("../../../docs/guide/clients.md").split("```");
+    let blocks = include_str!("../../docs/guide/clients.md").split("```");
     let lines = blocks.filter_map(|block| block.strip_prefix("rust")).flat_map(str::lines);
     for line in lines.filter(|line| !line.contains("://")) {
         assert!(include_str!("guide_in_rust.rs").contains(line), "{line}");

@@ -2,6 +2,7 @@
 //! values of 100, and turns of one pipeline each. Criterion's figures are per command. What a
 //! client sees is this and the system's part, which `bench_redis.py` measures beside it.
 
+#[path = "../../../engine/benches/driven/mod.rs"]
 mod driven;
 
 use criterion::{Criterion, Throughput};

@@ -2,7 +2,7 @@
 //!
 //! `tests/run` builds the programs, names them in `PICCOLO_BIN`, `PICCOLO_LOADGEN` and
 //! `PICCOLO_CERIALIZER`, and runs these cases, some of them at once. By hand:
-//! `cargo test -p piccolo-tests --test processes -- --test-threads=1`.
+//! `cargo test -p piccolo-tests --test system -- --test-threads=1`.
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 

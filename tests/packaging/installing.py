@@ -79,7 +79,7 @@ def main():
         with tempfile.TemporaryDirectory() as work:
             made = parts[name](Path(work), options)
             for tool in ("installed.py", "booted.py"):
-                run(*ISOLATED, sys.executable, f"tests/tools/{tool}", *made)
+                run(*ISOLATED, sys.executable, f"tests/packaging/{tool}", *made)
         print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
 
 

@@ -4,9 +4,7 @@
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
-#[path = "tidy/packages.rs"]
 mod packages;
-#[path = "tidy/sources.rs"]
 mod sources;
 
 use std::fmt::Write as _;
@@ -45,6 +43,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-client", "piccolo-engine"],
     ),
     ("piccolo-loom", &[]),
+    ("piccolo-bench", &["piccolo-schema", "piccolo-engine"]),
 ];
 
 /// Lines of a file in `engine/src` at most, where most is still to come.
@@ -268,7 +267,7 @@ fn unsafe_stands_only_where_it_is_listed() {
             .filter_map(|(at, line)| {
                 let found = !allowed && has_word(line, word);
                 found
-                    .then(|| (at, format!("{word} outside of UNSAFE_FILES in tests/cases/tidy.rs")))
+                    .then(|| (at, format!("{word} outside of UNSAFE_FILES in tests/tidy/main.rs")))
             })
             .collect()
     });

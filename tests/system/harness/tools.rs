@@ -1,4 +1,4 @@
-//! Programs of others that the cases use, and our own scripts in `tests/tools`.
+//! Programs of others that the cases use, and our own scripts in `tests/system/helpers`.
 
 use std::env;
 use std::fs::File;
@@ -10,9 +10,9 @@ use super::process::folder;
 use super::{Client, Process, Reply, ports, until};
 use std::time::Duration;
 
-/// Path of a script in `tests/tools`.
+/// Path of a script in `tests/system/helpers`.
 pub(crate) fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tools").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("system/helpers").join(name)
 }
 
 /// The Python that has redis-py; `tests/run` makes a virtual environment for it.
@@ -25,9 +25,9 @@ pub(crate) fn python() -> PathBuf {
     path
 }
 
-/// Path of a program in `tests/clients`.
+/// Path of a program in `tests/compat/clients`.
 pub(crate) fn client_program(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/clients").join(name)
 }
 
 /// Where node finds ioredis and node-redis; `tests/run` installs them.

@@ -51,7 +51,7 @@ fn pipelines_and_transactions_over_three_nodes_get_the_replies_of_redis() {
         let node = cluster.nodes[seed as usize % 3].client;
         let [ours, theirs] = [node, redis.address].map(|at| replies(at, seed, &steps));
         for (step, (ours, theirs)) in steps.iter().zip(ours.iter().zip(&theirs)) {
-            let replay = format!("PICCOLO_SEED={seed} cargo test --test processes gathering::");
+            let replay = format!("PICCOLO_SEED={seed} cargo test --test system gathering::");
             assert_eq!(ours, theirs, "{step}\nreplay: {replay}");
         }
     }

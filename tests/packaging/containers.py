@@ -30,7 +30,7 @@ def main():
     options = parser.parse_args()
     python = install(options.folder, PYTHON_PACKAGES, NODE_PACKAGES)
     tools = python.parent
-    pods = (*ISOLATED, python, ROOT / "tests/tools/pods.py", options.programs)
+    pods = (*ISOLATED, python, ROOT / "tests/packaging/pods.py", options.programs)
     checks = {
         "the Containerfile": (options.folder / "node_modules/.bin/dockerfile-utils", "lint", IMAGE),
         "Compose's schema": (tools / "check-jsonschema", "--builtin-schema=compose-spec", COMPOSE),

@@ -8,7 +8,7 @@
 
 #![expect(clippy::print_stdout, reason = "a program of the command line")]
 
-#[path = "../benches/driven/mod.rs"]
+#[path = "../../../engine/benches/driven/mod.rs"]
 mod driven;
 
 use driven::{Driven, write_command};

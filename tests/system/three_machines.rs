@@ -13,7 +13,7 @@ use crate::harness::process::{folder, run, run_well};
 use crate::harness::{Admin, Process, until};
 use crate::prometheus::Prometheus;
 
-const PAGE: &str = include_str!("../../../docs/guide/three-machines.md");
+const PAGE: &str = include_str!("../../docs/guide/three-machines.md");
 const NODES: [&str; 4] = ["db1", "db2", "db3", "db4"];
 /// The machine of the operator, and of Prometheus.
 const DESK: usize = NODES.len();

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """django-redis, the cache store of Rails and keyv, unmodified, on a store that is full.
 
-Each writes, reads and deletes several times what the store holds (tests/clients/caches), and ends
+Each writes, reads and deletes several times what the store holds (tests/compat/clients/caches), and ends
 at the first error or wrong value. Fails unless all get through, and find nearly all that they have
 just written.
 

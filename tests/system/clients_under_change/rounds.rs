@@ -1,4 +1,4 @@
-//! What every client of this case does: the same as `tests/clients/program.py`.
+//! What every client of this case does: the same as `tests/compat/clients/program.py`.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
