@@ -2,10 +2,8 @@
 
 use std::process::Command;
 
-use redis::Commands as _;
-
 use crate::harness::cluster::SETTLE_LIMIT;
-use crate::harness::process::run_well;
+use crate::harness::process::{run_well, rust_clients};
 use crate::harness::tools::{python, redis as tool, script};
 use crate::harness::{Client, Cluster, Node, Reply, until};
 
@@ -65,25 +63,9 @@ fn redis_py_works_with_its_default_pipelines() {
 #[test]
 fn redis_rs_works() {
     let cluster = Cluster::start("redis-rs", 3, &[]);
-    for (at, node) in cluster.nodes.iter().enumerate() {
-        let mut one = redis_rs(node, "");
-        let mut next = redis_rs(&cluster.nodes[(at + 1) % 3], "?protocol=resp3");
-        let _: () = one.set("key", "value").unwrap();
-        assert_eq!(next.get::<_, String>("key").unwrap(), "value");
-        assert_eq!(next.get::<_, Option<String>>("none").unwrap(), None);
-        assert_eq!(one.incr::<_, _, i64>("count", 5).unwrap(), 5 * (at as i64 + 1));
-        let _: () = one.mset(&[("x", 1), ("y", 2), ("z", 3)]).unwrap();
-        assert_eq!(next.mget::<_, Vec<i64>>(&["x", "y", "z"]).unwrap(), [1, 2, 3]);
-        let (first, second): (i64, i64) =
-            redis::pipe().atomic().incr("{tag}one", 1).incr("{tag}two", 2).query(&mut one).unwrap();
-        assert_eq!((first, second), (at as i64 + 1, 2 * (at as i64 + 1)));
-        let mut keys: Vec<String> = next.scan().unwrap().map(|key| key.unwrap()).collect();
-        keys.sort();
-        assert_eq!(keys, ["count", "key", "x", "y", "z", "{tag}one", "{tag}two"]);
-        let refusal = one.pfadd::<_, _, i64>("counter", 1).unwrap_err();
-        assert!(refusal.to_string().contains("unknown command"), "{refusal}");
-        assert_eq!(one.del::<_, i64>(&["x", "y", "z", "none"]).unwrap(), 3);
-    }
+    let nodes = cluster.nodes.iter().map(|node| node.client.to_string());
+    let said = run_well(Command::new(rust_clients()).arg("commands").args(nodes));
+    assert!(said.contains("redis-rs: all as expected"), "{said}");
 }
 
 #[test]
@@ -129,10 +111,4 @@ fn redis_benchmark_meets_no_error() {
 fn cli(node: &Node, protocol: &str, args: &[&str]) -> String {
     let said = run_well(tool("redis-cli", node.client).arg(protocol).arg("--raw").args(args));
     said.trim_end_matches('\n').to_owned()
-}
-
-#[track_caller]
-fn redis_rs(node: &Node, options: &str) -> redis::Connection {
-    let client = redis::Client::open(format!("redis://{}/{options}", node.client));
-    client.and_then(|client| client.get_connection()).expect("redis-rs connects")
 }

@@ -1,10 +1,7 @@
 //! Every client that we test, unmodified and as its own guide begins, at the door that fits it,
 //! while a node joins and another leaves.
 
-mod in_fred;
-mod in_redis_rs;
 mod program;
-mod rounds;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -58,11 +55,9 @@ fn no_client_notices_that_a_node_joins_and_another_leaves() {
 fn start_all(doors: [[SocketAddr; 2]; 2], folder: &Path) -> Vec<Program> {
     let mut programs = Vec::new();
     for (mode, nodes) in [Mode::Single, Mode::Cluster].into_iter().zip(doors) {
-        for script in program::SCRIPTS {
-            programs.push(Program::start_script(script, mode, nodes, folder));
+        for client in program::CLIENTS {
+            programs.push(Program::start(client, mode, nodes, folder));
         }
-        programs.push(Program::start_thread("redis-rs", mode, nodes, in_redis_rs::connect));
-        programs.push(Program::start_thread("fred", mode, nodes, in_fred::connect));
     }
     programs
 }
@@ -113,15 +108,13 @@ fn count_everywhere(
     outcomes: &[(String, Outcome)],
 ) {
     let own = outcomes.iter().filter(|(_, outcome)| outcome.counter > 0).count();
-    let keys = IDLE_KEYS + own * rounds::KEYS_EACH;
+    let keys = IDLE_KEYS + own * program::KEYS_EACH;
     let wanted = Count { dbsize: keys as i64, scanned: keys, keys };
     for (mode, nodes) in [Mode::Single, Mode::Cluster].into_iter().zip(doors) {
-        for script in program::SCRIPTS.into_iter().filter(|script| program::counts(script)) {
-            let found = program::count_script(script, mode, nodes);
-            assert_eq!(found, wanted, "{script} {mode:?}");
+        for client in program::CLIENTS.into_iter().filter(|client| program::counts(client)) {
+            let found = program::count(client, mode, nodes);
+            assert_eq!(found, wanted, "{client} {mode:?}");
         }
-        assert_eq!(rounds::count(&mut *in_redis_rs::connect(mode, nodes)), wanted, "{mode:?}");
-        assert_eq!(rounds::count(&mut *in_fred::connect(mode, nodes)), wanted, "{mode:?}");
     }
     for (name, outcome) in outcomes.iter().filter(|(_, outcome)| outcome.counter > 0) {
         let counter = format!("{name}:counter");

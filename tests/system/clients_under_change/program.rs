@@ -1,23 +1,29 @@
-//! A client that runs beside the case: a program of another language, or a thread.
+//! A client program that runs beside the test.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use serde_json::Value;
 
-use super::rounds::{Api, Rounds};
 use crate::harness::Process;
-use crate::harness::process::run_well;
+use crate::harness::process::{run_well, rust_clients};
 use crate::harness::tools::{client_program, node_modules, python};
 
-/// Programs in `tests/compat/clients`.
-pub(super) const SCRIPTS: [&str; 5] =
-    ["redis_py.py", "redis_cli.py", "redis_benchmark.py", "ioredis.js", "node_redis.js"];
+/// Scripts in `tests/compat/clients`, and the clients of `tests/compat/rust-clients`.
+pub(super) const CLIENTS: [&str; 7] = [
+    "redis_py.py",
+    "redis_cli.py",
+    "redis_benchmark.py",
+    "ioredis.js",
+    "node_redis.js",
+    "redis-rs",
+    "fred",
+];
+
+/// Keys that a client leaves behind: those it sets in turn, those of MGET, and its counter.
+pub(super) const KEYS_EACH: usize = 100 + 10 + 1;
 
 /// How long a program may take from the end of its input to its own.
 const END_LIMIT: Duration = Duration::from_mins(1);
@@ -56,20 +62,7 @@ pub(super) struct Count {
 pub(super) struct Program {
     client: String,
     mode: Mode,
-    runner: Runner,
-}
-
-#[derive(Debug)]
-enum Runner {
-    Script(Process),
-    Thread(JoinHandle<Outcome>, Arc<Reins>),
-}
-
-/// What a case and a client in a thread tell each other.
-#[derive(Debug, Default)]
-pub(super) struct Reins {
-    pub(super) ops: AtomicU64,
-    pub(super) stop: AtomicBool,
+    process: Process,
 }
 
 impl Mode {
@@ -83,29 +76,10 @@ impl Mode {
 
 impl Program {
     #[track_caller]
-    pub(super) fn start_script(
-        script: &str,
-        mode: Mode,
-        nodes: [SocketAddr; 2],
-        folder: &Path,
-    ) -> Self {
-        let name = name(script, mode);
-        let command = command(script, mode, "run", nodes);
-        let runner = Runner::Script(Process::start_open(&name, command, folder));
-        Self { client: script.to_owned(), mode, runner }
-    }
-
-    pub(super) fn start_thread(
-        client: &str,
-        mode: Mode,
-        nodes: [SocketAddr; 2],
-        connect: fn(Mode, [SocketAddr; 2]) -> Box<dyn Api>,
-    ) -> Self {
-        let reins = Arc::new(Reins::default());
-        let (name, theirs) = (name(client, mode), Arc::clone(&reins));
-        let run = move || Rounds::new(connect(mode, nodes), name).until_stopped(&theirs);
-        let runner = Runner::Thread(thread::spawn(run), reins);
-        Self { client: client.to_owned(), mode, runner }
+    pub(super) fn start(client: &str, mode: Mode, nodes: [SocketAddr; 2], folder: &Path) -> Self {
+        let command = command(client, mode, "run", nodes);
+        let process = Process::start_open(&name(client, mode), command, folder);
+        Self { client: client.to_owned(), mode, process }
     }
 
     /// Its name, and what its keys begin with.
@@ -115,14 +89,9 @@ impl Program {
 
     /// Operations that it has told of.
     pub(super) fn ops(&self) -> u64 {
-        match &self.runner {
-            Runner::Script(process) => {
-                let printed = process.printed();
-                let told = printed.lines().rev().find_map(|line| line.strip_prefix("ops "));
-                told.map_or(0, |ops| ops.parse().expect("a number"))
-            }
-            Runner::Thread(_, reins) => reins.ops.load(Ordering::Relaxed),
-        }
+        let printed = self.process.printed();
+        let told = printed.lines().rev().find_map(|line| line.strip_prefix("ops "));
+        told.map_or(0, |ops| ops.parse().expect("a number"))
     }
 
     /// redis-benchmark reads the map of slots once per run.
@@ -133,43 +102,29 @@ impl Program {
     /// Fails if it has ended by itself, which it does when it met too much.
     #[track_caller]
     pub(super) fn assert_runs(&mut self) {
-        let name = self.name();
-        match &mut self.runner {
-            Runner::Script(process) => {
-                let ended = process.ended();
-                assert!(ended.is_none(), "{name} ended: {}", last_line(process));
-            }
-            Runner::Thread(thread, _) => assert!(!thread.is_finished(), "{name} gave up"),
-        }
+        let ended = self.process.ended();
+        assert!(ended.is_none(), "{} exited: {}", self.name(), last_line(&self.process));
     }
 
-    /// Ends it and says what it did.
+    /// Stops it and returns what it did.
     #[track_caller]
-    pub(super) fn finish(self) -> Outcome {
-        match self.runner {
-            Runner::Script(mut process) => {
-                process.close_stdin();
-                let status = process.wait(END_LIMIT);
-                assert!(status.success(), "{}: {status}: {}", self.client, process.printed());
-                outcome(&last_line(&process))
-            }
-            Runner::Thread(thread, reins) => {
-                reins.stop.store(true, Ordering::Relaxed);
-                thread.join().expect("no panic")
-            }
-        }
+    pub(super) fn finish(mut self) -> Outcome {
+        self.process.close_stdin();
+        let status = self.process.wait(END_LIMIT);
+        assert!(status.success(), "{}: {status}: {}", self.client, self.process.printed());
+        outcome(&last_line(&self.process))
     }
 }
 
 /// Whether a program can count keys.
-pub(super) fn counts(script: &str) -> bool {
-    script != "redis_benchmark.py"
+pub(super) fn counts(client: &str) -> bool {
+    client != "redis_benchmark.py"
 }
 
-/// What a program in `tests/compat/clients` finds.
+/// What a client finds in the whole cluster.
 #[track_caller]
-pub(super) fn count_script(script: &str, mode: Mode, nodes: [SocketAddr; 2]) -> Count {
-    let said = run_well(&mut command(script, mode, "count", nodes));
+pub(super) fn count(client: &str, mode: Mode, nodes: [SocketAddr; 2]) -> Count {
+    let said = run_well(&mut command(client, mode, "count", nodes));
     let value = json(said.lines().last().unwrap_or_default());
     let number = |field: &str| value[field].as_i64().unwrap_or_else(|| panic!("{field}: {said}"));
     let (dbsize, scanned, keys) = (number("dbsize"), number("scanned"), number("keys"));
@@ -181,16 +136,18 @@ fn name(client: &str, mode: Mode) -> String {
 }
 
 #[track_caller]
-fn command(script: &str, mode: Mode, task: &str, nodes: [SocketAddr; 2]) -> Command {
-    let in_python = Path::new(script).extension().is_some_and(|extension| extension == "py");
-    let mut command = if in_python {
-        Command::new(python())
-    } else {
-        let mut command = Command::new("node");
-        command.env("NODE_PATH", node_modules());
-        command
+fn command(client: &str, mode: Mode, task: &str, nodes: [SocketAddr; 2]) -> Command {
+    let mut command = match client.rsplit_once('.') {
+        Some((_, "py")) => Command::new(python()),
+        Some(_) => {
+            let mut command = Command::new("node");
+            command.env("NODE_PATH", node_modules());
+            command
+        }
+        None => Command::new(rust_clients()),
     };
-    command.arg(client_program(script)).args([mode.word(), task, &name(script, mode)]);
+    command.arg(if client.contains('.') { client_program(client) } else { client.into() });
+    command.args([mode.word(), task, &name(client, mode)]);
     command.args(nodes.map(|node| node.to_string()));
     command
 }

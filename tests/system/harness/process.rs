@@ -157,6 +157,12 @@ pub(crate) fn cerializer() -> PathBuf {
     program("cerializer", "PICCOLO_CERIALIZER", "piccolo-cerializer")
 }
 
+/// The program of `tests/compat/rust-clients`.
+#[track_caller]
+pub(crate) fn rust_clients() -> PathBuf {
+    program("piccolo-rust-clients", "PICCOLO_RUST_CLIENTS", "piccolo-rust-clients")
+}
+
 /// A program of ours: the one that `variable` names, or the release build.
 #[track_caller]
 fn program(name: &str, variable: &str, package: &str) -> PathBuf {

@@ -1,22 +1,31 @@
-//! What every client of this case does: the same as `tests/compat/clients/program.py`.
+//! The workload of every client: the same as `tests/compat/clients/program.py`.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::sync::atomic::Ordering;
+use std::{io, thread};
 
-use super::program::{Count, Mode, Outcome, Reins};
+use serde_json::json;
+
+use crate::say;
 
 /// Keys that a client sets in turn.
 const KEYS: usize = 100;
 /// Keys of one MGET or pipeline, and rounds between two of those.
 const MANY: usize = 10;
-/// Keys that a client leaves behind: its own, those of MGET, its counter.
-pub(super) const KEYS_EACH: usize = KEYS + MANY + 1;
 /// Errors that a client notes down before it gives up.
 const ERRORS_MAX: usize = 5;
 
+/// How a client connects.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mode {
+    /// As to one Redis: the client port.
+    Single,
+    /// As to a Redis Cluster: the cluster port.
+    Cluster,
+}
+
 /// A client's own way to say the commands of a round. An error is told as its text.
-pub(super) trait Api {
+pub(crate) trait Api {
     fn mode(&self) -> Mode;
     fn set(&mut self, key: &str, value: &str) -> Result<(), String>;
     fn get(&mut self, key: &str) -> Result<String, String>;
@@ -30,26 +39,27 @@ pub(super) trait Api {
 }
 
 /// One client's rounds and what they met.
-pub(super) struct Rounds {
+pub(crate) struct Rounds {
     client: Box<dyn Api>,
     prefix: String,
-    outcome: Outcome,
+    ops: u64,
+    counter: i64,
+    errors: Vec<String>,
 }
 
 impl Rounds {
-    pub(super) fn new(client: Box<dyn Api>, prefix: String) -> Self {
-        let outcome = Outcome { ops: 0, errors: Vec::new(), counter: 0, cut: 0 };
-        Self { client, prefix, outcome }
+    pub(crate) fn new(client: Box<dyn Api>, prefix: String) -> Self {
+        Self { client, prefix, ops: 0, counter: 0, errors: Vec::new() }
     }
 
-    pub(super) fn until_stopped(mut self, reins: &Reins) -> Outcome {
+    pub(crate) fn until_stdin_closes(mut self) {
+        let stdin = thread::spawn(|| io::copy(&mut io::stdin(), &mut io::sink()));
         let mut number = 0;
-        while !reins.stop.load(Ordering::Relaxed) && self.outcome.errors.len() < ERRORS_MAX {
+        while !stdin.is_finished() && self.errors.len() < ERRORS_MAX {
             self.round(number);
-            reins.ops.store(self.outcome.ops, Ordering::Relaxed);
             number += 1;
         }
-        self.outcome
+        say(&json!({"ops": self.ops, "errors": self.errors, "counter": self.counter}).to_string());
     }
 
     fn round(&mut self, number: usize) {
@@ -59,16 +69,17 @@ impl Rounds {
         self.note("SET", found, &());
         let found = self.client.get(&key);
         self.note("GET", found, &value);
-        self.outcome.counter += 1;
+        self.counter += 1;
         let found = self.client.incr(&format!("{}:counter", self.prefix));
-        self.note("INCR", found, &self.outcome.counter.clone());
+        self.note("INCR", found, &self.counter.clone());
         if number.is_multiple_of(MANY) {
             self.many(number);
+            say(&format!("ops {}", self.ops));
         }
     }
 
     fn many(&mut self, number: usize) {
-        // One slot in a cluster; at the client door all slots are alike.
+        // One slot in a cluster; at the client port all slots are alike.
         let tag = match self.client.mode() {
             Mode::Single => self.prefix.clone(),
             Mode::Cluster => format!("{{{}}}", self.prefix),
@@ -89,20 +100,20 @@ impl Rounds {
 
     fn note<T: PartialEq + Debug>(&mut self, what: &str, found: Result<T, String>, wanted: &T) {
         match found {
-            Ok(found) if found == *wanted => self.outcome.ops += 1,
+            Ok(found) if found == *wanted => self.ops += 1,
             Ok(found) => {
-                self.outcome.errors.push(format!("{what} answered {found:?}, not {wanted:?}"));
+                self.errors.push(format!("{what} answered {found:?}, not {wanted:?}"));
             }
-            Err(error) => self.outcome.errors.push(format!("{what}: {error}")),
+            Err(error) => self.errors.push(format!("{what}: {error}")),
         }
     }
 }
 
-/// What a client finds in the whole cluster.
+/// Prints what DBSIZE and a full scan find in the whole cluster.
 #[track_caller]
-pub(super) fn count(client: &mut dyn Api) -> Count {
+pub(crate) fn count(client: &mut dyn Api) {
     let keys = client.scan().expect("SCAN");
     let dbsize = client.dbsize().expect("DBSIZE");
-    let scanned = keys.len();
-    Count { dbsize, scanned, keys: keys.into_iter().collect::<BTreeSet<_>>().len() }
+    let distinct = keys.iter().collect::<BTreeSet<_>>().len();
+    say(&json!({"dbsize": dbsize, "scanned": keys.len(), "keys": distinct}).to_string());
 }

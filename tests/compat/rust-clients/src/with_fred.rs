@@ -1,17 +1,15 @@
-//! fred: `Client` in both modes, by the configuration that its URL asks for, and with a policy to
-//! connect anew. Without one it ends for good when a connection closes, and calls wait for ever:
-//! in one of eight leaves it was still connected to the leaver, having asked it for nothing since.
+//! fred: `Client` in both modes, configured by its URL, with a reconnect policy. Without a policy
+//! fred stops when any connection closes, even an idle one to a node that leaves, and calls hang.
 
 use std::net::SocketAddr;
 
 use fred::prelude::*;
 use tokio::runtime::{Builder as RuntimeBuilder, Runtime};
 
-use super::program::Mode;
-use super::rounds::Api;
+use crate::rounds::{Api, Mode};
 
 #[track_caller]
-pub(super) fn connect(mode: Mode, nodes: [SocketAddr; 2]) -> Box<dyn Api> {
+pub(crate) fn connect(mode: Mode, nodes: [SocketAddr; 2]) -> Box<dyn Api> {
     // One thread more, so that what fred does in the background goes on between commands.
     let mut runtime = RuntimeBuilder::new_multi_thread();
     let runtime = runtime.worker_threads(1).enable_all().build().expect("a runtime");

@@ -1,4 +1,4 @@
-//! redis-rs: `Client` at the client door, `ClusterClient` at the cluster door.
+//! redis-rs: `Client` on the client port, `ClusterClient` on the cluster port.
 
 use std::net::SocketAddr;
 
@@ -6,11 +6,10 @@ use redis::cluster::{ClusterClient, ClusterConnection, ClusterPipeline};
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
 use redis::{Commands, Connection, FromRedisValue, cmd, pipe};
 
-use super::program::Mode;
-use super::rounds::Api;
+use crate::rounds::{Api, Mode};
 
 #[track_caller]
-pub(super) fn connect(mode: Mode, nodes: [SocketAddr; 2]) -> Box<dyn Api> {
+pub(crate) fn connect(mode: Mode, nodes: [SocketAddr; 2]) -> Box<dyn Api> {
     let urls = nodes.map(|node| format!("redis://{node}"));
     match mode {
         Mode::Single => {
