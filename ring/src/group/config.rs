@@ -21,6 +21,7 @@ impl Group {
         learners: Vec<NodeId>,
         out: &mut Vec<Effect>,
     ) {
+        self.assert_single_voter_change(&voters);
         let config = Config { version: self.config.version + 1, voters, learners };
         let committed = self.config_committed();
         if let Role::Leader(reign) = &mut self.role {
@@ -37,8 +38,7 @@ impl Group {
         }
         self.alone = false;
         self.leased = Moment(0);
-        self.config_at = self.next_version();
-        self.config = config.clone();
+        self.advance_config(config.clone(), self.next_version());
         self.append_change(ChangeKind::Config(config), None, out);
     }
 

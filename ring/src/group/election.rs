@@ -167,11 +167,11 @@ impl Group {
         support: &dyn Support,
         out: &mut Vec<Effect>,
     ) {
-        let able = self.config.has_voter(self.me) && self.last() == last && !self.is_leader();
+        let able = self.has_vote() && self.last() == last && !self.is_leader();
         // It may have voted in a term that came to nothing; then the old leader stands anew.
         if able && self.term == given_up && self.is_for_vote(self.me, given_up, |_, _| false) {
             // It gave up once everything was committed.
-            self.committed = last;
+            self.advance_commit(last);
             self.follow(given_up.next(), NodeId::NONE, out);
             self.voted = self.me;
             self.canvass(false, (from, given_up), support, out);

@@ -26,13 +26,15 @@ impl Group {
         for change in changes {
             // What is held already came twice; what is further on has a gap before it.
             let version = change.version;
-            if at == self.last && version > self.last && !self.void {
+            let is_well_formed = version.term <= self.term;
+            if at == self.last && version > self.last && is_well_formed && !self.void {
                 self.apply(change, out);
             }
             at = version;
         }
-        if self.last.term == self.term || at == self.last {
-            self.committed = self.committed.max(committed.min(self.last));
+        let committed = committed.min(self.last);
+        if committed > self.committed && (self.last.term == self.term || at == self.last) {
+            self.advance_commit(committed);
         }
     }
 
@@ -54,14 +56,11 @@ impl Group {
     }
 
     fn apply(&mut self, change: Change, out: &mut Vec<Effect>) {
-        self.last = change.version;
+        self.advance_last(change.version);
         match change.kind {
             ChangeKind::Empty => {}
             ChangeKind::Data(records) => out.push(Effect::Apply(change.version, records)),
-            ChangeKind::Config(config) => {
-                self.config = config;
-                self.config_at = change.version;
-            }
+            ChangeKind::Config(config) => self.advance_config(config, change.version),
         }
     }
 
@@ -99,12 +98,14 @@ impl Group {
         out: &mut Vec<Effect>,
     ) {
         // A late snapshot never takes a replica behind what it acknowledged in this term.
-        if self.last.term < self.term || last >= self.last {
+        let is_current = self.last.term < self.term || last >= self.last;
+        let is_well_formed = last.term <= self.term;
+        if is_current && is_well_formed {
             if let Role::Follower { aside, .. } = &mut self.role {
                 *aside = None;
             }
             self.last = last;
-            self.committed = committed;
+            self.committed = committed.min(last);
             self.config_at = last;
             self.config = config;
             self.void = false;
@@ -120,7 +121,7 @@ impl Group {
     pub fn give_up(&mut self, held: Version, out: &mut Vec<Effect>) {
         if matches!(self.role, Role::Follower { leader, .. } if leader.is_some()) {
             if !self.void {
-                self.last = held;
+                self.last = held.min(self.last);
             }
             self.void = true;
             out.push(Effect::Void);

@@ -88,7 +88,7 @@ impl Group {
     /// [`CHANGE_BYTES_MAX`]: piccolo_schema::limits::CHANGE_BYTES_MAX
     pub fn append_unsent(&mut self, out: &mut Vec<Effect>) {
         debug_assert!(self.serves());
-        self.last = self.next_version();
+        self.advance_last(self.next_version());
         let Role::Leader(reign) = &mut self.role else { return };
         reign.backlog.clear();
         reign.followers.iter_mut().for_each(|progress| progress.stage = Stage::Lacks);
@@ -96,7 +96,8 @@ impl Group {
     }
 
     pub(super) fn spread(&mut self, change: Change, mut behind: Behind<'_>, out: &mut Vec<Effect>) {
-        let prev = std::mem::replace(&mut self.last, change.version);
+        let prev = self.last;
+        self.advance_last(change.version);
         let (era, term, slot, committed) = (self.era, self.term, self.slot, self.committed);
         let Role::Leader(reign) = &mut self.role else { return };
         let mut send = |to, lane, body| {
@@ -138,7 +139,7 @@ impl Group {
         let majority = nth_highest(self.config.majority(), &self.config.voters.iter().map(held));
         if majority.term == self.term && majority > self.committed {
             let served = self.serves();
-            self.committed = majority;
+            self.advance_commit(majority);
             out.push(Effect::Committed);
             if self.serves() && !served {
                 out.push(Effect::Serves);

@@ -21,6 +21,7 @@ mod election;
 mod follower;
 mod leader;
 mod lease;
+mod monotonic;
 mod progress;
 mod receive;
 mod release;
@@ -260,20 +261,23 @@ impl Group {
     }
 
     /// Counts a change that the caller made while [`Self::is_alone`].
+    ///
+    /// # Panics
+    ///
+    /// The replica is not alone, or `version` is not a new version of a term it has reached.
     #[inline]
     pub fn advance_alone(&mut self, version: Version) {
-        debug_assert!(self.alone && version > self.last);
-        self.last = version;
-        self.committed = version;
+        assert!(self.alone, "a commit needs a quorum");
+        self.advance_last(version);
+        self.advance_commit(version);
     }
 
     fn follow(&mut self, term: Term, leader: NodeId, out: &mut Vec<Effect>) {
-        debug_assert!(term >= self.term);
         self.drop_aside(out);
         if term > self.term {
             self.voted = NodeId::NONE;
         }
-        self.term = term;
+        self.advance_term(term);
         self.alone = false;
         self.leased = Moment(0);
         self.role = Role::Follower { leader, aside: None };
@@ -315,7 +319,7 @@ impl Group {
     pub fn revive(&mut self, heard: (Era, Term), out: &mut Vec<Effect>) {
         let (era, term) = heard.max((self.era, self.term));
         self.era = era.next(self.me);
-        self.term = Term(term.0.max(self.term.0) + REVIVAL_TERMS);
+        self.advance_term(Term(term.0.max(self.term.0) + REVIVAL_TERMS));
         let version = self.config.version + 1;
         self.config = Config { version, voters: vec![self.me], learners: Vec::new() };
         self.config_at = Version::ZERO;

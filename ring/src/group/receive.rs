@@ -109,7 +109,7 @@ impl Group {
             out.push(Effect::Deposed);
         }
         out.push(Effect::Void);
-        *self = Self::blank(self.me, self.slot, era, term);
+        self.advance_era(era, term);
     }
 
     /// What a node without a replica makes of a message: a fresh replica that takes it in, or

@@ -155,6 +155,10 @@ impl Group {
     }
 
     /// Takes a step that [`Self::next_step`] named just now.
+    ///
+    /// # Panics
+    ///
+    /// The step changes the config while the previous config is not committed.
     pub fn take_step(&mut self, step: Step, out: &mut Vec<Effect>) {
         let without = |nodes: &[NodeId], gone: NodeId| -> Vec<NodeId> {
             nodes.iter().copied().filter(|node| *node != gone).collect()
@@ -174,7 +178,8 @@ impl Group {
                 learners = without(&learners, node);
             }
         }
-        debug_assert!(self.serves() && self.config_committed());
+        assert!(self.config_committed(), "the previous config is not committed");
+        debug_assert!(self.serves());
         self.change_config(voters, learners, out);
     }
 

@@ -1,0 +1,64 @@
+//! The steps by which a replica's era, term, last version, commit version and config advance.
+//!
+//! Each step asserts its direction in release builds too: a replica that went backwards would
+//! acknowledge or serve lost writes, and a crash is safer than that. No message may reach an
+//! assertion, so the receiving code checks or clamps whatever a peer claims before it gets here.
+//!
+//! Four resets bypass these steps: a higher era blanks the replica, a snapshot replaces its
+//! versions and config (a new leader may know a lower commit version), [`Group::give_up`] voids
+//! it, and [`Group::revive`] replaces its config.
+
+use piccolo_schema::ids::{Era, NodeId, Term, Version};
+use piccolo_schema::slot_message::Config;
+
+use super::Group;
+
+#[cfg(test)]
+mod tests;
+
+impl Group {
+    /// Terms never decrease within an era.
+    pub(super) fn advance_term(&mut self, term: Term) {
+        assert!(term >= self.term, "the term goes backwards");
+        self.term = term;
+    }
+
+    /// Blanks the replica for a higher era, whose term may be lower.
+    pub(super) fn advance_era(&mut self, era: Era, term: Term) {
+        assert!(era > self.era, "the era does not increase");
+        *self = Self::blank(self.me, self.slot, era, term);
+    }
+
+    /// Versions strictly increase, and none belongs to a term that the replica has not reached.
+    #[inline]
+    pub(super) fn advance_last(&mut self, version: Version) {
+        assert!(version > self.last, "the last version does not increase");
+        assert!(version.term <= self.term, "a change belongs to a future term");
+        self.last = version;
+    }
+
+    /// The commit version never decreases, and never passes the last version.
+    #[inline]
+    pub(super) fn advance_commit(&mut self, version: Version) {
+        assert!(version >= self.committed, "the commit version goes backwards");
+        assert!(version <= self.last, "the commit version passes the last version");
+        self.committed = version;
+    }
+
+    /// Configs take effect in the order of the changes that carry them.
+    pub(super) fn advance_config(&mut self, config: Config, at: Version) {
+        assert!(at > self.config_at, "the config goes backwards");
+        self.config_at = at;
+        self.config = config;
+    }
+
+    /// A leader adds or removes at most one voter per config, so that majorities of consecutive
+    /// configs overlap.
+    pub(super) fn assert_single_voter_change(&self, voters: &[NodeId]) {
+        let old = &self.config.voters[..];
+        let mut changed =
+            old.iter().chain(voters).filter(|node| old.contains(node) != voters.contains(node));
+        let first = changed.next();
+        assert!(changed.all(|node| Some(node) == first), "a config changes more than one voter");
+    }
+}
