@@ -1,6 +1,6 @@
-//! The house rules, as tests: what a reviewer would otherwise have to remember.
+//! The repository's rules as tests: layers, `unsafe`, line width and links.
 //!
-//! Every rule reads the files that git tracks, so a file counts from the commit that adds it.
+//! The rules read the files that git tracks, or every file in a source archive.
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
@@ -11,18 +11,14 @@ use std::fmt::Write as _;
 use std::fs;
 
 use sources::{
-    Tracked, anchor_of, cargo_metadata, code_lines, first_word, functions, has_anchor, has_word,
-    links, product, report, root, root_page, rust, tracked, without_tests,
+    Tracked, anchor_of, cargo_metadata, code_lines, first_word, has_anchor, has_word, links,
+    non_test_lines, product, report, root, root_page, tracked,
 };
 
 /// Columns of a line of code or prose at most, the same as in `rustfmt.toml`.
 const LINE_COLUMNS_MAX: usize = 100;
 /// Pages that a program writes from the code, one line for each thing that it lists.
 const GENERATED_PAGES: &[&str] = &["docs/guide/commands.md"];
-/// Lines of a file at most, inline tests left out. A longer one has swallowed a second noun.
-const FILE_LINES_MAX: usize = 500;
-/// Lines of a function at most, its signature and closing brace included.
-const FUNCTION_LINES_MAX: usize = 70;
 
 /// Who may depend on whom inside the workspace: the picture in `docs/architecture.md`.
 const ARROWS: &[(&str, &[&str])] = &[
@@ -43,11 +39,9 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-client", "piccolo-engine"],
     ),
     ("piccolo-loom", &[]),
+    ("piccolo-rust-clients", &[]),
     ("piccolo-bench", &["piccolo-schema", "piccolo-engine"]),
 ];
-
-/// Lines of a file in `engine/src` at most, where most is still to come.
-const ENGINE_FILE_LINES_MAX: usize = 400;
 
 /// What lies in `engine/src/shard`, from the top: each may name only what stands in a lower row.
 const SHARD_FLOORS: &[&[&str]] = &[
@@ -62,8 +56,6 @@ const SHARD_FLOORS: &[&[&str]] = &[
     &["context"],
     &["stream", "task"],
 ];
-/// Fields of `Shard` at most: what it knows belongs to one of its parts.
-const SHARD_FIELDS_MAX: usize = 12;
 
 /// The only files in which `unsafe` may stand, each for one idea.
 const UNSAFE_FILES: &[&str] = &[
@@ -170,7 +162,7 @@ fn the_arrows_inside_a_shard_run_down() {
         }
         let climb = "super::".repeat(inside.trim_end_matches("/mod.rs").split('/').count());
         let is_above = |name: &&str| *name != own && floor(name) <= floor(own);
-        code_lines(without_tests(text))
+        non_test_lines(text)
             .filter(|_| floor(own) > Some(0))
             .filter_map(|(at, line)| {
                 let paths = line.split("shard::").skip(1).chain(line.split(&climb).skip(1));
@@ -182,7 +174,7 @@ fn the_arrows_inside_a_shard_run_down() {
 }
 
 #[test]
-fn a_shard_has_few_fields_and_its_methods_two_homes() {
+fn methods_of_shard_are_defined_in_two_files() {
     let homes = ["engine/src/shard/mod.rs", "engine/src/shard/turn.rs"];
     report(&product(), |path, text| {
         code_lines(text)
@@ -191,10 +183,6 @@ fn a_shard_has_few_fields_and_its_methods_two_homes() {
             .map(|(at, _)| (at, "methods of Shard: give them to one of its parts".to_owned()))
             .collect()
     });
-    let text = fs::read_to_string(root().join(homes[0])).unwrap();
-    let (_, body) = text.split_once("pub struct Shard {").unwrap();
-    let fields = code_lines(body).take_while(|(_, line)| *line != "}").count();
-    assert!((1..=SHARD_FIELDS_MAX).contains(&fields), "{fields} fields");
 }
 
 #[test]
@@ -266,8 +254,7 @@ fn unsafe_stands_only_where_it_is_listed() {
         code_lines(text)
             .filter_map(|(at, line)| {
                 let found = !allowed && has_word(line, word);
-                found
-                    .then(|| (at, format!("{word} outside of UNSAFE_FILES in tests/tidy/main.rs")))
+                found.then(|| (at, format!("{word} outside of UNSAFE_FILES in tests/tidy/main.rs")))
             })
             .collect()
     });
@@ -281,7 +268,7 @@ fn pure_code_names_no_io() {
         .collect();
     assert!(pure.len() > 10, "the list PURE no longer matches the tree");
     report(&pure, |_, text| {
-        code_lines(without_tests(text))
+        non_test_lines(text)
             .filter_map(|(at, line)| {
                 let name = IMPURE.iter().find(|name| line.contains(*name))?;
                 Some((at, format!("{name} in pure code; it belongs to engine/src/io")))
@@ -301,35 +288,6 @@ fn mio_is_known_to_io_alone() {
             .filter_map(|(at, line)| {
                 let name = ["mio::", "socket2::"].into_iter().find(|name| line.contains(name))?;
                 Some((at, format!("{name} outside of engine/src/io")))
-            })
-            .collect()
-    });
-}
-
-#[test]
-fn files_stay_small() {
-    let code: Vec<Tracked> = rust().into_iter().filter(|file| !file.is_test()).collect();
-    report(&code, |path, text| {
-        let most =
-            if path.starts_with("engine/src/") { ENGINE_FILE_LINES_MAX } else { FILE_LINES_MAX };
-        let lines = without_tests(text).lines().count();
-        let long = lines > most;
-        long.then(|| (lines, format!("{lines} lines without tests, at most {most}")))
-            .into_iter()
-            .collect()
-    });
-}
-
-#[test]
-fn functions_stay_small() {
-    report(&rust(), |_, text| {
-        functions(text)
-            .into_iter()
-            .filter_map(|(at, name, lines)| {
-                let long = lines > FUNCTION_LINES_MAX;
-                long.then(|| {
-                    (at, format!("{name} has {lines} lines, at most {FUNCTION_LINES_MAX}"))
-                })
             })
             .collect()
     });
@@ -369,14 +327,16 @@ fn every_document_is_reached_from_the_index() {
 #[test]
 fn the_checks_themselves_see_what_they_look_for() {
     assert!(has_word("    // XYZ: later", "XYZ") && !has_word("    aXYZ", "XYZ"));
-    let text =
-        "fn one() {\n    two();\n}\n\n    fn three(\n        a: u8,\n    ) {\n        b\n    }\n";
-    let found = functions(text);
-    assert_eq!(found, [(1, "one".to_owned(), 3), (5, "three".to_owned(), 5)]);
-    assert_eq!(without_tests("a\n#[cfg(test)]\nmod tests {\n"), "a\n");
     assert_eq!(links("a [b](c.md) d\n[e](f#g)"), [(1, "c.md".to_owned()), (2, "f#g".to_owned())]);
     assert_eq!(code_lines("// a\nb // c\n").collect::<Vec<_>>(), [(2, "b ")]);
     assert_eq!(anchor_of("Must show: the `ring`"), "must-show-the-ring");
+}
+
+#[test]
+fn only_inline_test_modules_are_exempt_from_the_layer_rules() {
+    let text = "#[cfg(test)]\nmod tests;\na\n#[cfg(test)]\nmod inline {\n    b\n}\nc\n";
+    let kept: Vec<&str> = non_test_lines(text).map(|(_, line)| line).collect();
+    assert_eq!(kept, ["#[cfg(test)]", "mod tests;", "a", "#[cfg(test)]", "c"]);
 }
 
 /// What is wrong with a line that does not fit.

@@ -33,27 +33,51 @@ pub(crate) fn root() -> PathBuf {
 
 /// Every tracked file that is text and still exists.
 pub(crate) fn tracked() -> Vec<Tracked> {
-    let list = Command::new("git").args(["ls-files"]).current_dir(root()).output().unwrap();
-    assert!(list.status.success(), "git ls-files: {}", String::from_utf8_lossy(&list.stderr));
-    let list = String::from_utf8(list.stdout).unwrap();
+    let paths = git_files().unwrap_or_else(|| files_under(&root()));
     let binary = ["png", "svg", "lock", "bin", "gz"];
-    let files: Vec<Tracked> = list
-        .lines()
-        .map(|path| Tracked { path: path.to_owned() })
+    let files: Vec<Tracked> = paths
+        .into_iter()
+        .map(|path| Tracked { path })
         .filter(|file| !file.is(&binary) && root().join(&file.path).exists())
         .collect();
-    assert!(!files.is_empty(), "git lists no file");
+    assert!(!files.is_empty(), "no source file was found");
     files
 }
 
-/// The Rust files that people wrote.
-pub(crate) fn rust() -> Vec<Tracked> {
+/// `None` without git, or outside of a clone.
+fn git_files() -> Option<Vec<String>> {
+    let listed = Command::new("git").arg("ls-files").current_dir(root()).output().ok()?;
+    let paths = String::from_utf8(listed.stdout).ok().filter(|paths| !paths.is_empty())?;
+    Some(paths.lines().map(str::to_owned).collect())
+}
+
+/// The files below `folder` that `.gitignore` does not exclude, relative to the root.
+fn files_under(folder: &Path) -> Vec<String> {
+    let ignored = fs::read_to_string(root().join(".gitignore")).unwrap();
+    let is_ignored = |name: &str| {
+        ignored.lines().chain([".git"]).any(|pattern| match pattern.strip_prefix('*') {
+            Some(suffix) => name.ends_with(suffix),
+            None => name == pattern.trim_end_matches('/'),
+        })
+    };
+    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    entries
+        .filter(|path| !is_ignored(&path.file_name().unwrap().to_string_lossy()))
+        .flat_map(|path| {
+            let relative = path.strip_prefix(root()).unwrap().display().to_string();
+            if path.is_dir() { files_under(&path) } else { vec![relative] }
+        })
+        .collect()
+}
+
+/// The Rust files that are not generated.
+fn rust() -> Vec<Tracked> {
     tracked().into_iter().filter(|f| f.is(&["rs"]) && !f.path.contains("/generated/")).collect()
 }
 
 /// The Rust files of the product: its tests, benches and examples left out.
 pub(crate) fn product() -> Vec<Tracked> {
-    let aside = ["tests/cases/", "/benches/", "/examples/", "tests/fuzz/"];
+    let aside = ["tests/tidy/", "tests/bench/", "/benches/", "/examples/", "tests/fuzz/"];
     rust().into_iter().filter(|file| !aside.iter().any(|part| file.path.contains(part))).collect()
 }
 
@@ -70,19 +94,23 @@ pub(crate) fn report(files: &[Tracked], check: impl Fn(&str, &str) -> Vec<(usize
     assert!(wrong.is_empty(), "\n{wrong}");
 }
 
-/// The part of `text` in front of its inline tests.
-pub(crate) fn without_tests(text: &str) -> &str {
-    match text.find("\n#[cfg(test)]\nmod ") {
-        Some(at) => &text[..=at],
-        None => text,
-    }
-}
-
 /// Lines with code in them, numbered from one, comments cut off.
 pub(crate) fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().filter_map(|(at, line)| {
         let code = line.find("//").map_or(line, |comment| &line[..comment]);
         (!code.trim().is_empty()).then_some((at + 1, code))
+    })
+}
+
+/// [`code_lines`] outside of inline test modules. A `mod tests;` declaration hides nothing.
+pub(crate) fn non_test_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let (mut previous, mut in_tests) = ("", false);
+    code_lines(text).filter(move |&(_, line)| {
+        in_tests |= previous == "#[cfg(test)]" && has_word(line, "mod") && line.ends_with('{');
+        previous = line;
+        let is_test = in_tests;
+        in_tests &= line != "}";
+        !is_test
     })
 }
 
@@ -97,49 +125,6 @@ pub(crate) fn has_word(line: &str, word: &str) -> bool {
         let after = line[at + word.len()..].chars().next().is_some_and(part);
         !before && !after
     })
-}
-
-/// Line, name and length of every function in formatted Rust. Nested ones count by themselves.
-pub(crate) fn functions(text: &str) -> Vec<(usize, String, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (at, line) in lines.iter().enumerate() {
-        let Some(name) = function_name(line) else { continue };
-        let indent = line.len() - line.trim_start().len();
-        let end = format!("{}}}", " ".repeat(indent));
-        let closes = |line: &&str| line.trim_end() == end || line.trim_end() == format!("{end},");
-        let one_line = line.trim_end().ends_with('}') || line.trim_end().ends_with(';');
-        let length = if one_line { 1 } else { body_lines(&lines[at..], indent, closes) };
-        found.push((at + 1, name, length));
-    }
-    found
-}
-
-/// Lines up to the one that closes a function, or to the `;` of one without a body.
-fn body_lines(lines: &[&str], indent: usize, closes: impl Fn(&&str) -> bool) -> usize {
-    let open = lines.iter().position(|line| line.trim_end().ends_with('{'));
-    let bodiless = lines.iter().position(|line| {
-        line.trim_end().ends_with(';') && line.len() - line.trim_start().len() <= indent
-    });
-    match (open, bodiless) {
-        (Some(open), Some(end)) if end < open => end + 1,
-        (None, end) => end.map_or(1, |end| end + 1),
-        _ => lines.iter().position(closes).map_or(lines.len(), |end| end + 1),
-    }
-}
-
-fn function_name(line: &str) -> Option<String> {
-    let mut words = line.split_whitespace();
-    let mut word = words.next()?;
-    while word.starts_with("pub") || ["const", "async", "unsafe", "extern"].contains(&word) {
-        word = words.next()?;
-    }
-    if word != "fn" {
-        return None;
-    }
-    let name: String =
-        words.next()?.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
-    (!name.is_empty()).then_some(name)
 }
 
 /// Line and target of every inline link of a Markdown page, code blocks left out.
