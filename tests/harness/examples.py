@@ -1,14 +1,13 @@
 """Blocks of code in Markdown, run as their readers would."""
 
-import os
-import pathlib
 import re
 import subprocess
 import sys
+from pathlib import Path
 
-from gateway import PATIENCE, ROOT
+from tests.harness.project import NODE_MODULES
+from tests.harness.waiting import PATIENCE
 
-MODULES = pathlib.Path(os.environ.get("PICCOLO_NODE_MODULES", ROOT / "target/node/node_modules"))
 INTERPRETERS = {
     "sh": ["sh", "-ec"],
     "python": [sys.executable, "-c"],
@@ -16,13 +15,13 @@ INTERPRETERS = {
 }
 
 
-def blocks(page):
+def blocks(page: str) -> list[tuple[str, str]]:
     """Language and text of each."""
     return re.findall(r"(?ms)^```(\w*)\n(.*?)^```", page)
 
 
-def run(language, text, folder):
+def run(language: str, text: str, folder: Path) -> subprocess.CompletedProcess[str]:
     # `import` looks for modules beside the program, and nowhere else.
-    folder = MODULES.parent if language == "js" else folder
+    folder = NODE_MODULES.parent if language == "js" else folder
     command = [*INTERPRETERS[language], text]
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=PATIENCE)

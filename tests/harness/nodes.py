@@ -1,136 +1,176 @@
-"""Clusters of real nodes on loopback, for as long as a tool needs them."""
+"""The launcher of real servers on loopback: Piccolo nodes and clusters, and redis-server."""
 
 import contextlib
 import http.client
-import os
+import socket
 import subprocess
 import sys
 import tempfile
-import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TypeVar
 
-from resp import Client
-from servers import free_ports
+from tests.harness.ports import reserved_ports
+from tests.harness.resp import Client, Refused
+from tests.harness.waiting import PATIENCE, until
 
-DOORS = ("client", "cluster-client", "peer", "admin")
-# The default of --replicas.
-COPIES = 3
-# Seconds in which a cluster is ready, on a busy machine too.
+Word = str | Path
+
+PORT_FLAGS = ("client", "cluster-client", "peer", "admin")
+DEFAULT_REPLICAS = 3
+# Only a guard against a hang, also with unoptimized programs on a busy machine.
 READY_SECONDS_MAX = 180
-# Of each node's log, when something has failed.
+# Of each server's log, when something has failed.
 SHOWN_LINES_MAX = 40
 
 
-@contextlib.contextmanager
-def cluster(piccolo, count, flags=(), inside=()):
-    """So many nodes with all slots in place. `inside` is a program that starts each of them."""
-    ports = iter(free_ports(count * len(DOORS)))
-    command = [*inside, piccolo, "serve", *flags]
-    with tempfile.TemporaryDirectory() as folder:
-        nodes = [
-            Node(command, f"n{number}", {door: next(ports) for door in DOORS}, folder)
-            for number in range(count)
-        ]
+class Server:
+    """A process that listens at `port`. It keeps its command and its log across restarts."""
+
+    process: subprocess.Popen[bytes]
+
+    def __init__(self, name: str, command: Sequence[Word], port: int, folder: Path) -> None:
+        self.name, self.command, self.port, self.folder = name, list(command), port, folder
+        self.log = folder / f"{name}.log"
+
+    def start(self) -> None:
+        self._spawn(self.command)
+
+    def _spawn(self, command: Sequence[Word]) -> None:
+        with self.log.open("a") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+
+    def stop(self) -> None:
+        """Sends SIGTERM, and waits for the exit."""
+        self.process.terminate()
+        self.process.wait()
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def connect(self) -> Client:
+        return Client(self.port)
+
+    def is_ready(self) -> bool:
+        """Raises if the process has exited."""
+        if self.process.poll() is not None:
+            raise RuntimeError(f"{self.name} has exited with status {self.process.returncode}")
         try:
-            nodes[0].start()
-            for node in nodes[1:]:
-                node.start(seed=nodes[0])
-            settle(nodes)
-            yield nodes
-        except Exception:
-            for node in nodes:
-                node.show_log()
-            raise
-        finally:
-            for node in nodes:
-                node.kill()
+            return self._probe()
+        except (OSError, Refused):
+            return False
+
+    def _probe(self) -> bool:
+        socket.create_connection(("127.0.0.1", self.port), PATIENCE).close()
+        return True
+
+    def await_ready(self) -> None:
+        if not until(READY_SECONDS_MAX, self.is_ready):
+            raise TimeoutError(f"{self.name} is not ready after {READY_SECONDS_MAX} s")
+
+    def show_log(self) -> None:
+        for line in self.log.read_text(errors="replace").splitlines()[-SHOWN_LINES_MAX:]:
+            print(f"{self.name}: {line}", file=sys.stderr)
 
 
-@contextlib.contextmanager
-def joining(seed):
-    """One more node like `seed`, which has just been started."""
-    ports = dict(zip(DOORS, free_ports(len(DOORS)), strict=True))
-    node = Node(seed.program, "newcomer", ports, os.path.dirname(seed.log))
-    try:
-        node.start(seed)
-        yield node
-    finally:
-        node.kill()
+class Redis(Server):
+    """One redis-server."""
+
+    def _probe(self) -> bool:
+        with contextlib.closing(self.connect()) as client:
+            return client.call("PING") == b"PONG"
 
 
-@contextlib.contextmanager
-def redis_server():
-    """Process and port of one that keeps nothing, with as many databases as a node."""
-    [port] = free_ports(1)
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--databases", "32"]
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        subprocess.Popen([*command, "--save", ""], cwd=folder, stdout=subprocess.PIPE) as process,
-    ):
-        try:
-            next(line for line in process.stdout if b"Ready to accept" in line)
-            yield process, port
-        finally:
-            process.kill()
+class Node(Server):
+    """One `piccolo serve`. `program` is its command without name and addresses."""
 
+    def __init__(
+        self, name: str, program: Sequence[Word], ports: Sequence[int], folder: Path
+    ) -> None:
+        self.program, self.ports = list(program), dict(zip(PORT_FLAGS, ports, strict=True))
+        addresses = [f"--{flag}=127.0.0.1:{port}" for flag, port in self.ports.items()]
+        command = [*program, f"--name={name}", *addresses]
+        super().__init__(name, command, self.ports["client"], folder)
 
-class Node:
-    """One `piccolo serve`, which keeps its name and ports when it is started again."""
-
-    def __init__(self, command, name, ports, folder):
-        self.program = command
-        self.command = [*command, f"--name={name}"]
-        self.command += [f"--{door}=127.0.0.1:{port}" for door, port in ports.items()]
-        self.name, self.ports, self.process = name, ports, None
-        self.log = os.path.join(folder, f"{name}.log")
-
-    def start(self, seed=None):
+    def start(self, seed: "Node | None" = None) -> None:
         """Joins the cluster of `seed`, or creates one."""
         entry = f"--join=127.0.0.1:{seed.ports['peer']}" if seed else "--create"
-        with open(self.log, "a") as log:
-            self.process = subprocess.Popen([*self.command, entry], stdout=log, stderr=log)
+        self._spawn([*self.command, entry])
 
-    def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-
-    def connect(self):
-        return Client(self.ports["client"])
-
-    def admin(self, path):
-        """Status and body of a GET at the admin door."""
-        door = http.client.HTTPConnection("127.0.0.1", self.ports["admin"], timeout=10)
-        with contextlib.closing(door):
-            door.request("GET", path)
-            answer = door.getresponse()
+    def admin(self, path: str) -> tuple[int, str]:
+        """Status and body of a GET at the admin port."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.ports["admin"], timeout=PATIENCE)
+        with contextlib.closing(connection):
+            connection.request("GET", path)
+            answer = connection.getresponse()
             return answer.status, answer.read().decode()
 
-    def metrics(self):
+    def metrics(self) -> dict[str, float]:
         """Each series by its name with its labels."""
         lines = self.admin("/metrics")[1].splitlines()
         series = (line.rsplit(" ", 1) for line in lines if line and line[0] != "#")
         return {name: float(value) for name, value in series}
 
-    def is_ready(self):
-        if self.process.poll() is not None:
-            raise RuntimeError(f"{self.name} has ended with status {self.process.returncode}")
-        try:
-            return self.admin("/readyz")[0] == 200
-        except OSError:
-            return False
+    def replicas(self) -> int:
+        flags = (str(word).partition("=") for word in self.program)
+        return next((int(n) for flag, _, n in flags if flag == "--replicas"), DEFAULT_REPLICAS)
 
-    def show_log(self):
-        if self.process:
-            with open(self.log) as log:
-                for line in log.readlines()[-SHOWN_LINES_MAX:]:
-                    print(f"{self.name}: {line}", end="", file=sys.stderr)
+    def _probe(self) -> bool:
+        return self.admin("/readyz")[0] == 200
 
 
-def settle(nodes):
-    """Waits until each leads what it should, and no slot moves or lacks a copy that it can have."""
-    unsettled = ["moving", "waiting"] + (["short_of_copies"] if len(nodes) >= COPIES else [])
+AnyServer = TypeVar("AnyServer", bound=Server)
 
-    def is_settled(node):
+
+@contextlib.contextmanager
+def _supervised(server: AnyServer) -> Iterator[AnyServer]:
+    """Kills a started server when the block ends, and shows its log if the block has failed."""
+    try:
+        yield server
+    except Exception:
+        server.show_log()
+        raise
+    finally:
+        server.kill()
+
+
+@contextlib.contextmanager
+def _node(name: str, program: Sequence[Word], seed: Node | None) -> Iterator[Node]:
+    with reserved_ports(len(PORT_FLAGS)) as ports, tempfile.TemporaryDirectory() as folder:
+        node = Node(name, program, ports, Path(folder))
+        node.start(seed)
+        with _supervised(node):
+            yield node
+
+
+@contextlib.contextmanager
+def cluster(
+    piccolo: Word, count: int, flags: Sequence[str] = (), inside: Sequence[str] = ()
+) -> Iterator[list[Node]]:
+    """A settled cluster. `inside` is a command that wraps each node, such as prlimit."""
+    program = [*inside, piccolo, "serve", *flags]
+    with contextlib.ExitStack() as stack:
+        nodes: list[Node] = []
+        for number in range(count):
+            seed = nodes[0] if nodes else None
+            nodes.append(stack.enter_context(_node(f"n{number}", program, seed)))
+        settle(nodes)
+        yield nodes
+
+
+def joining(seed: Node) -> contextlib.AbstractContextManager[Node]:
+    """One more node with the program and flags of `seed`. It has only just been started."""
+    return _node("newcomer", seed.program, seed)
+
+
+def settle(nodes: Sequence[Node]) -> None:
+    """Waits until all nodes are ready, and no slot migrates or lacks a replica that it can have."""
+    unsettled = ["moving", "waiting"]
+    if len(nodes) >= nodes[0].replicas():
+        unsettled.append("short_of_copies")
+
+    def is_settled(node: Node) -> bool:
         if not node.is_ready():
             return False
         metrics = node.metrics()
@@ -140,11 +180,20 @@ def settle(nodes):
         raise TimeoutError(f"the nodes are not ready after {READY_SECONDS_MAX} s")
 
 
-def until(seconds, condition):
-    """Whether it came true in that time."""
-    end = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > end:
-            return False
-        time.sleep(0.1)
-    return True
+@contextlib.contextmanager
+def running(server: AnyServer) -> Iterator[AnyServer]:
+    """Starts any server, and waits until it is ready."""
+    server.start()
+    with _supervised(server):
+        server.await_ready()
+        yield server
+
+
+@contextlib.contextmanager
+def redis_server(*flags: str) -> Iterator[Redis]:
+    """A redis-server with as many databases as a node. Without flags it persists nothing."""
+    with reserved_ports(1) as [port], tempfile.TemporaryDirectory() as folder:
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
+        command += ["--databases", "32", "--save", "", *flags]
+        with running(Redis("redis-server", command, port, Path(folder))) as redis:
+            yield redis

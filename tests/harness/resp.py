@@ -1,9 +1,16 @@
 """A small client of RESP2, for tools that need nothing installed."""
 
 import socket
+from collections.abc import Iterator, Sequence
+from typing import TypeAlias
+
+from tests.harness.waiting import PATIENCE, until
+
+Reply: TypeAlias = "bytes | list[Reply] | None"
 
 # Bytes of a word from which on it is sent as it is, without a copy.
 LONG_BYTES_MIN = 1 << 20
+FAILOVER_ERRORS = ("CLUSTERDOWN", "UNKNOWN")
 
 
 class Refused(Exception):
@@ -13,17 +20,37 @@ class Refused(Exception):
 class Client:
     """One connection to a port of this machine."""
 
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
+    def __init__(self, port: int) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=PATIENCE)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.file = self.socket.makefile("rb")
 
-    def call(self, *words):
+    def close(self) -> None:
+        self.file.close()
+        self.socket.close()
+
+    def call(self, *words: object) -> Reply:
         return self.call_all([words])[0]
 
-    def call_all(self, commands):
+    def call_patiently(self, *words: object) -> Reply:
+        """Repeats an idempotent command for as long as a failover makes it fail."""
+        replies: list[Reply] = []
+
+        def is_answered() -> bool:
+            try:
+                replies.append(self.call(*words))
+            except Refused as refusal:
+                if not str(refusal).startswith(FAILOVER_ERRORS):
+                    raise
+            return bool(replies)
+
+        if not until(PATIENCE, is_answered):
+            raise TimeoutError(f"{words[0]} is still not served after {PATIENCE} s")
+        return replies[0]
+
+    def call_all(self, commands: Sequence[Sequence[object]]) -> list[Reply]:
         """Sends them as one pipeline, and returns their replies."""
-        short = []
+        short: list[bytes] = []
         for piece in (piece for words in commands for piece in pieces(words)):
             if len(piece) < LONG_BYTES_MIN:
                 short.append(piece)
@@ -34,7 +61,7 @@ class Client:
         self.socket.sendall(b"".join(short))
         return [self.reply() for _ in commands]
 
-    def reply(self):
+    def reply(self) -> Reply:
         """The next one: bytes, also for a number, a list, or None."""
         line = self.file.readline()
         kind, rest = line[:1], line[1:-2]
@@ -53,13 +80,13 @@ class Client:
         return value
 
 
-def encode(*words):
+def encode(*words: object) -> bytes:
     """A command as it is sent."""
     return b"".join(pieces(words))
 
 
-def pieces(words):
+def pieces(words: Sequence[object]) -> Iterator[bytes]:
     yield b"*%d\r\n" % len(words)
     for word in words:
-        word = word if isinstance(word, bytes) else str(word).encode()
-        yield from (b"$%d\r\n" % len(word), word, b"\r\n")
+        data = word if isinstance(word, bytes) else str(word).encode()
+        yield from (b"$%d\r\n" % len(data), data, b"\r\n")

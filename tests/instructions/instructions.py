@@ -6,8 +6,9 @@ bytes out, parsing, slot, table, reply. The count does not depend on what else t
 count more than 5 % above its bar fails: then either mend the change, or raise the bar in the commit
 that says what the instructions are spent on.
 
-usage: instructions.py PATH_TO_shard_count
+usage: python3 -m tests.instructions.instructions PATH_TO_shard_count
 """
+
 import os
 import re
 import subprocess
@@ -22,18 +23,16 @@ TURNS = 4000
 DISK_BARS = {"a GET": 10, "a turn": 150}
 
 
-
 def counts(command, cases):
     """Instructions in the turns of each case: callgrind begins another file after each."""
     words = [str(word) for case in cases for word in case]
     with tempfile.TemporaryDirectory() as folder:
         out = os.path.join(folder, "out")
-        subprocess.run(
-            ["valgrind", "--tool=callgrind", f"--callgrind-out-file={out}",
-             # Two patterns for one function: of two options with the same one, callgrind takes one.
-             "--toggle-collect=*take_turns*", "--dump-after=shard_count::take_turns",
-             *command, str(TURNS), *words],
-            capture_output=True, check=True, timeout=600)
+        valgrind = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={out}"]
+        # Two patterns for one function: of two options with the same one, callgrind takes one.
+        valgrind += ["--toggle-collect=*take_turns*", "--dump-after=shard_count::take_turns"]
+        valgrind += [*command, str(TURNS), *words]
+        subprocess.run(valgrind, capture_output=True, check=True, timeout=600)
         for number in range(1, len(cases) + 1):
             with open(f"{out}.{number}") as dump:
                 yield int(re.search(r"^(?:summary|totals): (\d+)", dump.read(), re.M)[1])

@@ -1,0 +1,23 @@
+"""Paths of the repository and of the programs under test."""
+
+import os
+import tomllib
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
+
+
+def _path(variable: str, default: str) -> Path:
+    return Path(os.environ.get(variable) or TARGET / default).absolute()
+
+
+PICCOLO = _path("PICCOLO_BIN", "release/piccolo")
+CERIALIZER = _path("PICCOLO_CERIALIZER", "release/cerializer")
+LOADGEN = _path("PICCOLO_LOADGEN", "release/loadgen")
+FLOOR = _path("PICCOLO_FLOOR", "release/examples/floor")
+NODE_MODULES = _path("PICCOLO_NODE_MODULES", "node/node_modules")
+
+_PACKAGE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]
+VERSION: str = _PACKAGE["version"]
+RUST_VERSION: str = _PACKAGE["rust-version"]
