@@ -3,13 +3,12 @@
 import contextlib
 import ctypes
 import os
-import pathlib
 import subprocess
 
 import pytest
 
-from gateway import PICCOLO
-from reader import Reader
+from tests.guide.reader import Reader
+from tests.harness.project import PICCOLO
 
 CLONE_NEWNET = 0x4000_0000
 
@@ -18,6 +17,6 @@ CLONE_NEWNET = 0x4000_0000
 def reader(tmp_path, monkeypatch):
     assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0, "a network namespace needs root"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    monkeypatch.setenv("PATH", str(pathlib.Path(PICCOLO).resolve().parent), prepend=os.pathsep)
+    monkeypatch.setenv("PATH", str(PICCOLO.resolve().parent), prepend=os.pathsep)
     with contextlib.ExitStack() as stack:
         yield Reader(tmp_path, stack)

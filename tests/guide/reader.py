@@ -3,9 +3,9 @@
 import re
 import subprocess
 
-from examples import blocks, run
-from gateway import PATIENCE, ROOT
-from nodes import until
+from tests.harness.examples import blocks, run
+from tests.harness.project import ROOT
+from tests.harness.waiting import PATIENCE, until
 
 HOSTS = re.compile(r"10\.0\.0\.\d|\b(old-host|new-host|db\d)\b")
 FOLDERS = re.compile(r"/var/lib/|/backups/")

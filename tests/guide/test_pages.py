@@ -2,8 +2,8 @@
 
 import re
 
-from gateway import ROOT
-from reader import examples
+from tests.guide.reader import examples
+from tests.harness.project import ROOT
 
 IN_PYTHON = """
 import redis, django.conf, django.core.cache

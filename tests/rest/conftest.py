@@ -2,7 +2,7 @@
 
 import pytest
 
-from gateway import Gateway, cluster
+from tests.rest.gateway import Gateway, cluster
 
 
 @pytest.fixture(scope="session")

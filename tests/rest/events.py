@@ -5,7 +5,7 @@ import json
 import time
 import typing
 
-from gateway import PATIENCE
+from tests.harness.waiting import PATIENCE
 
 
 class Event(typing.NamedTuple):

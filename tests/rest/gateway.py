@@ -8,16 +8,13 @@ import os
 import pathlib
 import subprocess
 
-import nodes
-from servers import free_ports
+from tests.harness import nodes
+from tests.harness.ports import reserved_ports
+from tests.harness.project import CERIALIZER, PICCOLO
+from tests.harness.waiting import PATIENCE, until
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-PICCOLO = os.environ.get("PICCOLO_BIN", ROOT / "target/release/piccolo")
-CERIALIZER = os.environ.get("PICCOLO_CERIALIZER", ROOT / "target/release/cerializer")
 IS_FULL = "PICCOLO_FULL" in os.environ
 MIB = 1 << 20
-# Seconds that anything may take, on a busy machine too.
-PATIENCE = 120
 
 
 def cluster(count, *flags):
@@ -39,22 +36,24 @@ class Gateway(contextlib.AbstractContextManager):
     """Runs inside of `with`, from when the path `awaited` answers."""
 
     def __init__(self, node, *flags, token=None, awaited="/readyz"):
-        (self.port,) = free_ports(1)
-        self.url, self.token, self.awaited = f"http://127.0.0.1:{self.port}", token, awaited
-        self.flags = [f"--listen=127.0.0.1:{self.port}", *flags]
-        self.flags += [f"--nodes=127.0.0.1:{node.ports['client']}"]
+        self.token, self.awaited = token, awaited
+        self.flags = [*flags, f"--nodes=127.0.0.1:{node.port}"]
         self.flags += [f"--token={token}"] if token else []
 
     def __enter__(self):
-        self.process = subprocess.Popen([CERIALIZER, *self.flags])
-        if not nodes.until(PATIENCE, self.is_up):
-            self.__exit__()
-            raise TimeoutError(f"{self.awaited} does not answer")
+        with contextlib.ExitStack() as stack:
+            [self.port] = stack.enter_context(reserved_ports(1))
+            self.url = f"http://127.0.0.1:{self.port}"
+            command = [CERIALIZER, f"--listen=127.0.0.1:{self.port}", *self.flags]
+            self.process = stack.enter_context(subprocess.Popen(command))
+            stack.callback(self.process.kill)
+            if not until(PATIENCE, self.is_up):
+                raise TimeoutError(f"{self.awaited} does not answer")
+            self.stack = stack.pop_all()
         return self
 
     def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
+        self.stack.close()
 
     def is_up(self):
         assert self.process.poll() is None, "cerializer has ended"

@@ -2,8 +2,9 @@
 
 import subprocess
 
-from examples import blocks, run
-from gateway import CERIALIZER, ROOT, Gateway, op
+from tests.harness.examples import blocks, run
+from tests.harness.project import CERIALIZER, ROOT
+from tests.rest.gateway import Gateway, op
 
 APP = "https://app.example"
 WRITES = {

@@ -8,8 +8,8 @@ import random
 
 import pytest
 
-import nodes
-from gateway import IS_FULL, MIB, PATIENCE, Gateway, cluster
+from tests.harness.waiting import PATIENCE, until
+from tests.rest.gateway import IS_FULL, MIB, Gateway, cluster
 
 MEMORY_BYTES_MAX = 200 * MIB
 LINE = b'{"key":"a","value":"1"}\n'
@@ -72,7 +72,7 @@ def test_an_export_that_fails_does_not_look_complete():
 
 def test_too_many_at_once_are_refused_until_one_is_given_up(rest):
     def is_answered(status):
-        return nodes.until(PATIENCE, lambda: rest.ask("POST", "/v1/bulk").status == status)
+        return until(PATIENCE, lambda: rest.ask("POST", "/v1/bulk").status == status)
 
     rest.put("k", b"v" * (32 * MIB))
     with contextlib.ExitStack() as unread:

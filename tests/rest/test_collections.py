@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from events import watching
-from gateway import MIB, op, statuses
+from tests.rest.events import watching
+from tests.rest.gateway import MIB, op, statuses
 
 KINDS = ["hash", "list", "set", "zset"]
 FAR = 4_102_444_800_000

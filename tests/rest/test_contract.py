@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import jsonschema_rs
 
-import nodes
-from gateway import IS_FULL, MIB, PATIENCE, Gateway, cluster, op
+from tests.harness.waiting import PATIENCE, until
+from tests.rest.gateway import IS_FULL, MIB, Gateway, cluster, op
 
 KEY = "/v1/kv/{key}"
 KEY_IN_DATABASE = "/v1/db/{database}/kv/{key}"
@@ -125,7 +125,7 @@ def walk_limits(contract, node):
         for path in ("/v1/bulk", "/v1/db/{database}/bulk"):
             contract.ask(rest, "POST", path, body={"key": "k", "value": "v" * 2000})
     with Gateway(node, "--connections-max=1") as rest:
-        assert nodes.until(PATIENCE, lambda: walk_crowded(contract, rest))
+        assert until(PATIENCE, lambda: walk_crowded(contract, rest))
 
 
 def walk_crowded(contract, rest):
@@ -143,7 +143,7 @@ def walk_stopped_node(contract, rest, node):
     node.process.send_signal(signal.SIGSTOP)
     contract.ask_all(rest)
     node.process.send_signal(signal.SIGCONT)
-    assert nodes.until(PATIENCE, rest.is_up)
+    assert until(PATIENCE, rest.is_up)
     return all(status != "504" for *_, status in contract.unseen)
 
 
@@ -151,9 +151,9 @@ def walk_troubled_nodes(contract, node):
     redis = node.connect()
     with Gateway(node, "--node-timeout=6") as rest:
         redis.call("CONFIG", "SET", "maxmemory", 1)
-        assert nodes.until(PATIENCE, lambda: contract.ask(rest, "PUT", KEY).status == 507)
+        assert until(PATIENCE, lambda: contract.ask(rest, "PUT", KEY).status == 507)
         contract.ask_all(rest)
-        assert nodes.until(PATIENCE, lambda: walk_stopped_node(contract, rest, node))
+        assert until(PATIENCE, lambda: walk_stopped_node(contract, rest, node))
     redis.call("CONFIG", "SET", "requirepass", "unknown")
     with Gateway(node, awaited="/livez") as rest:
         contract.ask_all(rest)
@@ -180,5 +180,6 @@ def test_schemathesis_finds_nothing(rest, tmp_path):
     settings = pathlib.Path(__file__).with_name("schemathesis.toml")
     command = [pathlib.Path(sys.executable).with_name("schemathesis"), f"--config-file={settings}"]
     command += ["run", f"{rest.url}/openapi.json", f"--header=Authorization: Bearer {rest.token}"]
+    command += [f"--request-timeout={PATIENCE}", "--suppress-health-check=too_slow"]
     command += [] if IS_FULL else ["--seed=1", "--max-examples=10"]
     subprocess.run(command, cwd=tmp_path, check=True)

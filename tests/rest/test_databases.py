@@ -2,7 +2,7 @@
 
 import pytest
 
-from gateway import MIB, op
+from tests.rest.gateway import MIB, op
 
 
 @pytest.mark.parametrize("size", [10, 2 * MIB])

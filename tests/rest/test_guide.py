@@ -4,12 +4,19 @@ import re
 
 import pytest
 
-from examples import blocks, run
-from gateway import ROOT, Gateway
+from tests.harness.examples import blocks, run
+from tests.harness.project import ROOT
+from tests.rest.gateway import Gateway
 
 PAGES = sorted((ROOT / "docs/guide").glob("rest*.md"))
-# A page of keys ends after a quarter of a second, and may be empty then on a machine that is busy.
+# Of an example that a timer cuts short on a busy machine.
 TRIES_MAX = 100
+
+
+def is_cut_short(example, printed, promised):
+    """A page of keys ends after a quarter of a second, and a watch at its `for=`."""
+    is_prefix = len(printed) < len(promised) and printed == promised[: len(printed)]
+    return '"keys":[]' in printed or ("&for=" in example and is_prefix)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
@@ -22,7 +29,11 @@ def test_the_page_says_what_happens(page, node, tmp_path):
             if language == "html":  # browser.mjs runs it.
                 continue
             example = example.replace("127.0.0.1:8080", f"127.0.0.1:{rest.port}")
-            tries = (run(language, example, tmp_path) for _ in range(TRIES_MAX))
-            done = next(done for done in tries if '"keys":[]' not in done.stdout)
-            assert done.returncode == 0, example + done.stderr
-            assert done.stdout.splitlines() == re.findall(r"(?m)^(?:#|//) -> (.*)", example)
+            promised = re.findall(r"(?m)^(?:#|//) -> (.*)", example)
+            for _ in range(TRIES_MAX):
+                done = run(language, example, tmp_path)
+                assert done.returncode == 0, example + done.stderr
+                printed = done.stdout.splitlines()
+                if not is_cut_short(example, printed, promised):
+                    break
+            assert printed == promised

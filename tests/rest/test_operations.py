@@ -3,8 +3,8 @@
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
-import nodes
-from gateway import MIB, PATIENCE, Gateway, cluster, op, statuses
+from tests.harness.waiting import PATIENCE, until
+from tests.rest.gateway import MIB, Gateway, cluster, op, statuses
 
 
 def at_once(times, ask):
@@ -140,9 +140,9 @@ def test_a_crash_loses_no_item_and_doubles_none():
         return set(statuses(rounds[-1])) == {200}
 
     with cluster(3) as members, Gateway(members[0]) as rest:
-        assert nodes.until(PATIENCE, all_are_served)
+        assert until(PATIENCE, all_are_served)
         members[0].kill()
-        assert nodes.until(PATIENCE, all_are_served)
+        assert until(PATIENCE, all_are_served)
         assert rest.ask("POST", "/", ["GET", "n0"]).json["result"] == str(rounds[-1][0]["value"])
     for results in zip(*rounds, strict=True):
         done, unknown = (statuses(results).count(status) for status in (200, 504))

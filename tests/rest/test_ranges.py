@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from gateway import MIB
+from tests.rest.gateway import MIB
 
 
 @pytest.mark.parametrize("size", [100, 3 * MIB])

@@ -9,8 +9,9 @@ import pytest
 from upstash_redis import Redis
 from upstash_redis.errors import UpstashError
 
-from examples import MODULES, blocks, run
-from gateway import MIB, ROOT, Gateway, cluster
+from tests.harness.examples import blocks, run
+from tests.harness.project import NODE_MODULES, ROOT
+from tests.rest.gateway import MIB, Gateway, cluster
 
 
 @pytest.fixture
@@ -36,7 +37,7 @@ def test_the_readme_on_pypi(redis, capsys):
 
 
 def test_the_readme_on_npm(redis, tmp_path):
-    readme = (MODULES / "@upstash/redis/README.md").read_text()
+    readme = (NODE_MODULES / "@upstash/redis/README.md").read_text()
     (example,) = (text for _, text in blocks(readme) if "await" in text)
     done = run("js", re.sub(r"<(UPSTASH_\w+)>", r"process.env.\1", example), tmp_path)
     printed = ["value", "[ 'team1' ]", "[ 'magnesium' ]", "joe", "[ 'cat' ]"]

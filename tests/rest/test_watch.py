@@ -6,9 +6,11 @@ import os
 
 import pytest
 
-import nodes
-from events import brief, stream, watching
-from gateway import MIB, PATIENCE, PICCOLO, Gateway, cluster
+from tests.harness import nodes
+from tests.harness.project import PICCOLO
+from tests.harness.waiting import PATIENCE, until
+from tests.rest.events import brief, stream, watching
+from tests.rest.gateway import MIB, Gateway, cluster
 
 LONG = "v" * 300
 TWICE = "redis.call('SET', KEYS[1], 'half') redis.call('SET', KEYS[1], 'whole')"
@@ -92,13 +94,16 @@ def test_half_of_the_connections_may_watch_and_idle_ones_stay(node):
     with Gateway(node, "--connections-max=400", "--body-timeout=2") as rest:
         with contextlib.ExitStack() as stack:
             all_ = [stack.enter_context(watching(rest)) for _ in range(199)]
-            with watching(rest, "/v1/watch?for=3s") as last:
+            with watching(rest):
                 assert "200 clients watch" in rest.ask("GET", "/v1/watch").json["detail"]
+            assert until(PATIENCE, lambda: metric(rest, "clients") == 199)
+            # The others stay idle for longer than --body-timeout.
+            with watching(rest, "/v1/watch?for=3s") as last:
                 assert not list(last)
-            rest.put("k", "v")
+            node.connect().call("SET", "k", "v")
             assert {brief(next(events)) for events in all_} == {("put", "k", "v")}
         assert metric(rest, "events_total") == 199
-        assert nodes.until(PATIENCE, lambda: metric(rest, "clients") == 0)
+        assert until(PATIENCE, lambda: metric(rest, "clients") == 0)
 
 
 def test_a_stop_does_not_wait_for_open_streams(node):
@@ -133,22 +138,41 @@ def test_a_node_that_is_away_is_logged_once_and_its_lost_keys_are_a_reset(capfd)
         for header in ({"Last_Event_ID": "0-0"}, {"Accept": "text/event-stream"}):
             with stream(rest, "/v1/db/1/watch", **header) as of_browser:
                 assert [event.name for event in of_browser] == ["problem"]
-        assert not nodes.until(2, lambda: rest.get("k").status != 503)
+        assert not until(2, lambda: rest.get("k").status != 503)
         node.start()
         assert brief(next(events)) == ("reset", "gap")
-        assert nodes.until(PATIENCE, rest.is_up)
+        assert until(PATIENCE, rest.is_up)
         rest.put("k", "v")
         assert brief(next(events)) == ("put", "k", "v")
     log = capfd.readouterr().err
     assert log.count("Connection refused") == log.count("answers again") == 1, log
 
 
+def is_named_as_too_old(_node, _newcomer, rest, events):
+    for problem in (next(events).data, rest.ask("GET", "/v1/watch").json):
+        assert problem["status"] == 502 and "newcomer runs a version" in problem["detail"]
+    assert rest.ask("POST", "/v1/db/1", ["SET", "k", "v"]).status == 502
+    assert rest.get("k").status == 404
+
+
+def is_watched_and_has_databases(node, newcomer, rest, events):
+    nodes.settle([node, newcomer])
+    keys = [f"k{number}" for number in range(100)]
+    for key in keys:
+        assert rest.ask("PUT", f"/v1/db/1/kv/{key}", "other").status == 201
+        rest.put(key, "v")
+    assert {brief(next(events)) for _ in keys} == {("put", key, "v") for key in keys}
+    assert newcomer.metrics()["piccolo_slots_led"] > 0
+    assert {rest.ask("GET", f"/v1/db/1/kv/{key}").body for key in keys} == {b"other"}
+
+
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
-def test_a_released_node_that_joins_is_named():
+def test_a_released_node_that_joins_is_watched_or_named():
+    expectations = {"0.1.0": is_named_as_too_old, "0.2.0": is_watched_and_has_databases}
+    # The program cannot be asked: release 0.2.0 reports itself as 0.1.0.
+    version = os.environ.get("PICCOLO_RELEASED_VERSION")
+    assert version in expectations, f"set PICCOLO_RELEASED_VERSION to one of {list(expectations)}"
     with cluster(1) as (node,), Gateway(node) as rest, watching(rest) as events:
         node.program = [os.environ["PICCOLO_RELEASED"], *node.program[1:]]
-        with nodes.joining(node):
-            for problem in (next(events).data, rest.ask("GET", "/v1/watch").json):
-                assert problem["status"] == 502 and "newcomer runs a version" in problem["detail"]
-            assert rest.ask("POST", "/v1/db/1", ["SET", "k", "v"]).status == 502
-            assert rest.get("k").status == 404
+        with nodes.joining(node) as newcomer:
+            expectations[version](node, newcomer, rest, events)

@@ -1,0 +1,1 @@
+"""The REST API of a real cerializer in front of real nodes."""
