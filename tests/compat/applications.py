@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Unmodified applications that need scripts, databases or collections, at three nodes.
 
   suites    their own test suites, on redis-server and here: what passes there must pass here.
@@ -8,9 +7,9 @@
             one leaves and one is killed; then each suite again and again through the same. A test
             that meets the kill may see UNKNOWN or a key end in the pause: it is named, and repeated
 
-Installs from PyPI and npm into --folder. PHP is Debian's: see `tools` in tests/run.
+Needs `tests/setup --full`. Some tests of these suites measure time: run nothing beside them.
 
-  applications.py --piccolo target/release/piccolo [suites] [examples] [changes]
+  python3 -m tests.compat.applications [suites] [examples] [changes]
 """
 
 import argparse
@@ -24,46 +23,31 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from xml.etree import ElementTree
 
-from goals import Goals
-from nodes import cluster, joining, redis_server, settle, until
-from packages import install
-from resp import Refused
+from tests.harness.checks import Checks
+from tests.harness.dependencies import APPLICATIONS
+from tests.harness.nodes import cluster, joining, redis_server, settle
+from tests.harness.packages import require_programs
+from tests.harness.project import PICCOLO, TARGET
+from tests.harness.resp import Refused
+from tests.harness.waiting import PATIENCE, until
 
-PROGRAMS = Path(__file__).resolve().parents[1] / "clients/applications"
+PROGRAMS = Path(__file__).resolve().parent / "clients/applications"
 # Each package, and what pytest is told to run of its source.
 SUITES = {
-    "redis==8.1.0": ["tests/test_lock.py"],
-    "limits==5.8.0": ["--noconftest", "-mredis", "tests/test_strategy.py", "tests/test_storage.py"],
-    "django_redis==7.0.0": ["tests/test_backend.py", "-ksqlite]"],
-    "aiocache==0.12.3": ["tests/acceptance", "-mredis"],
-    "dogpile_cache==1.5.0": ["tests/cache/test_redis_backend.py"],
+    "redis": ["tests/test_lock.py"],
+    "limits": ["--noconftest", "-mredis", "tests/test_strategy.py", "tests/test_storage.py"],
+    "django_redis": ["tests/test_backend.py", "-ksqlite]"],
+    "aiocache": ["tests/acceptance", "-mredis"],
+    "dogpile_cache": ["tests/cache/test_redis_backend.py"],
 }
-PYTHON_PACKAGES = (
-    *SUITES,
-    *("django==5.2.20", "slowapi==0.1.10", "fastapi==0.168.4", "fastapi-cache2==0.2.2", "jinja2"),
-    *("httpx==0.29.0", "pytest==9.2.0", "pytest-asyncio==1.5.0", "pytest-lazy-fixtures==1.4.1"),
-    *("pytest-mock", "pytest-timeout", "pytest-xdist", "marshmallow", "msgpack", "pyjwt"),
-)
-NODE_PACKAGES = (
-    *("redlock@4.2.0", "rate-limit-redis@6.0.1", "rate-limiter-flexible@11.6.2", "redis@4.7.1"),
-    *("ioredis@5.11.1", "express@5.3.0", "express-rate-limit@8.7.6"),
-)
 # Tests of one suite that a failover may disturb.
 DISTURBED_MAX = 2
-
-
-def source(python, package, folder):
-    tree = folder / "sources" / package.replace("==", "-")
-    if not tree.exists():
-        download = [python, "-m", "pip", "download", "-q", "--no-deps", "-d", tree.parent]
-        subprocess.run([*download, "--no-binary", package.split("=")[0], package], check=True)
-        subprocess.run(["tar", "-xf", f"{tree}.tar.gz"], cwd=tree.parent, check=True)
-    return tree
 
 
 def outcomes(python, tree, arguments, port):
     """Of each test what went wrong, and None if it has passed."""
     report = tree / f"{port}.xml"
+    report.unlink(missing_ok=True)
     command = [
         python,
         "-m",
@@ -71,7 +55,7 @@ def outcomes(python, tree, arguments, port):
         "-pelsewhere",
         "-oaddopts=",
         "-ofilterwarnings=",
-        "--timeout=60",
+        f"--timeout={PATIENCE}",
     ]
     command += ["--tb=short", f"--junitxml={report}", *arguments]
     environment = {**os.environ, "PYTHONPATH": str(PROGRAMS), "APPLICATIONS_PORT": str(port)}
@@ -88,8 +72,8 @@ def outcomes(python, tree, arguments, port):
 
 @functools.cache
 def passing_on_redis(python, tree, package):
-    with redis_server() as (_, port):
-        theirs = outcomes(python, tree, SUITES[package], port)
+    with redis_server() as redis:
+        theirs = outcomes(python, tree, SUITES[package], redis.port)
     return [test for test, wrong in theirs.items() if wrong is None]
 
 
@@ -101,17 +85,17 @@ def wrong_of(tests, ours):
     return wrong
 
 
-def suites(args, python, nodes, goals):
+def suites(args, python, nodes, checks):
     for package, arguments in SUITES.items():
-        tree = source(python, package, args.folder)
+        tree = APPLICATIONS.source(args.target, package)
         nodes[0].connect().call("FLUSHALL")
         with ThreadPoolExecutor() as pool:
             theirs = pool.submit(passing_on_redis, python, tree, package)
-            ours = outcomes(python, tree, arguments, nodes[0].ports["client"])
+            ours = outcomes(python, tree, arguments, nodes[0].port)
         due = theirs.result()
         wrong = wrong_of(due, ours)
         told = f"{len(due)} of {len(ours)} pass on redis-server, {len(due) - len(wrong)} here"
-        goals.holds(f"{package}: {told}", due and not wrong)
+        checks.holds(f"{package}: {told}", due and not wrong)
 
 
 def run_examples(python, port):
@@ -119,16 +103,16 @@ def run_examples(python, port):
     programs = {"with_fastapi.py": python, "with_node.js": "node", "with_flexible.js": "node"}
     programs |= {"with_laravel.php": "php", "with_symfony.php": "php"}
     return {
-        name: subprocess.run([runs, PROGRAMS / name, str(port)], timeout=120).returncode == 0
+        name: subprocess.run([runs, PROGRAMS / name, str(port)], timeout=PATIENCE).returncode == 0
         for name, runs in programs.items()
     }
 
 
-def examples(_, python, nodes, goals):
-    with redis_server() as (_, port):
-        for server, at in (("redis-server", port), ("piccolo", nodes[0].ports["client"])):
+def examples(_, python, nodes, checks):
+    with redis_server() as redis:
+        for server, at in (("redis-server", redis.port), ("piccolo", nodes[0].port)):
             for name, is_right in run_examples(python, at).items():
-                goals.holds(f"{name} on {server}", is_right)
+                checks.holds(f"{name} on {server}", is_right)
 
 
 def leave(args, node):
@@ -142,14 +126,14 @@ def is_flushed(node):
         return node.connect().call("FLUSHALL")
 
 
-def suite_through_changes(args, python, package, nodes, goals):
+def suite_through_changes(args, python, package, nodes, checks):
     first, leaver, victim = nodes
-    tree, killed = source(python, package, args.folder), threading.Event()
+    tree, killed = APPLICATIONS.source(args.target, package), threading.Event()
     due = passing_on_redis(python, tree, package)
 
     def run(tests, *more):
-        assert until(30, lambda: is_flushed(first))
-        ours = outcomes(python, tree, [*SUITES[package], *more], first.ports["client"])
+        assert until(PATIENCE, lambda: is_flushed(first))
+        ours = outcomes(python, tree, [*SUITES[package], *more], first.port)
         return wrong_of(tests, ours)
 
     def change(newcomer):
@@ -167,20 +151,20 @@ def suite_through_changes(args, python, package, nodes, goals):
         changing.result()
         wrong += run(disturbed, "--last-failed") if disturbed else []
     told = f"{runs} runs through the changes, {len(wrong)} tests fail, {len(disturbed)} repeated"
-    goals.holds(f"{package}: {told}", due and not wrong and len(disturbed) <= DISTURBED_MAX)
+    checks.holds(f"{package}: {told}", due and not wrong and len(disturbed) <= DISTURBED_MAX)
 
 
-def changes(args, python, nodes, goals):
-    examples_through_changes(args, python, nodes, goals)
+def changes(args, python, nodes, checks):
+    examples_through_changes(args, python, nodes, checks)
     for package in SUITES:
         # Suites empty all databases, so each has a cluster of its own.
         with cluster(args.piccolo, 3) as own:
-            suite_through_changes(args, python, package, own, goals)
+            suite_through_changes(args, python, package, own, checks)
 
 
-def examples_through_changes(args, python, nodes, goals):
+def examples_through_changes(args, python, nodes, checks):
     first, leaver, victim = nodes
-    port, pipe = first.ports["client"], subprocess.PIPE
+    port, pipe = first.port, subprocess.PIPE
     counting = [python, PROGRAMS / "counting.py", str(port)]
     counters = {n: subprocess.Popen([*counting, n], stdin=pipe, stdout=pipe) for n in ("1", "16")}
 
@@ -196,10 +180,10 @@ def examples_through_changes(args, python, nodes, goals):
             while not (results and change.done()):
                 results += run_examples(python, port).values()
             change.result()
-        goals.holds(f"{what}: {sum(results)} of {len(results)} examples are right", all(results))
+        checks.holds(f"{what}: {sum(results)} of {len(results)} examples are right", all(results))
         before = counts()
-        goes_on = until(30, lambda: all(map(int.__gt__, counts(), before)))
-        goals.holds(f"{what}: the threads go on from {before}", goes_on)
+        goes_on = until(PATIENCE, lambda: all(map(int.__gt__, counts(), before)))
+        checks.holds(f"{what}: the threads go on from {before}", goes_on)
 
     with joining(first) as newcomer:
         meanwhile("a node joins", lambda: settle([*nodes, newcomer]))
@@ -207,24 +191,25 @@ def examples_through_changes(args, python, nodes, goals):
         settle([first, victim, newcomer])
         meanwhile("one is killed", victim.kill)
         for database, counter in counters.items():
-            count = counter.communicate(timeout=60)[0].decode().strip()
-            goals.holds(f"database {database}: 50 threads count to {count} without a gap", count)
+            count = counter.communicate(timeout=PATIENCE)[0].decode().strip()
+            checks.holds(f"database {database}: 50 threads count to {count} without a gap", count)
 
 
 def main():
     parts = {part.__name__: part for part in (suites, examples, changes)}
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("parts", nargs="*", default=parts, metavar="|".join(parts))
-    parser.add_argument("--piccolo", default="target/release/piccolo")
-    parser.add_argument(
-        "--folder", type=lambda path: Path(path).resolve(), default="target/applications"
-    )
-    args, goals = parser.parse_args(), Goals()
-    python = install(args.folder, PYTHON_PACKAGES, NODE_PACKAGES)
+    parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--target", type=Path, default=TARGET, help="where tests/setup installs")
+    args, checks = parser.parse_args(), Checks()
+    if unknown := set(args.parts) - set(parts):
+        parser.error(f"no part is called {unknown.pop()}")
+    python = APPLICATIONS.activate(args.target)
+    require_programs("redis-server", *([] if args.parts == ["suites"] else ["node", "php"]))
     for part in [parts[name] for name in args.parts]:
         with cluster(args.piccolo, 3) as nodes:
-            part(args, python, nodes, goals)
-    goals.end()
+            part(args, python, nodes, checks)
+    checks.end()
 
 
 if __name__ == "__main__":

@@ -1,34 +1,34 @@
-#!/usr/bin/env python3
 """django-redis, the cache store of Rails and keyv, unmodified, on a store that is full.
 
-Each writes, reads and deletes several times what the store holds (tests/compat/clients/caches), and ends
-at the first error or wrong value. Fails unless all get through, and find nearly all that they have
-just written.
+Each writes, reads and deletes several times what the store holds (tests/compat/clients/caches), and
+exits at the first error or wrong value. Fails unless all get through, and find nearly all that they
+have just written.
 
-Installs django-redis and keyv into --folder. Rails is Debian's: ruby-activesupport and ruby-redis.
+Needs `tests/setup --full`.
 
-  cache_libraries.py --piccolo target/release/piccolo [--nodes 1 3] [--rounds 3000]
+  python3 -m tests.compat.cache_libraries [--nodes 1 3] [--rounds 3000]
 """
 
 import argparse
 import subprocess
 from pathlib import Path
 
-from goals import Goals
-from nodes import cluster
-from packages import install
+from tests.harness.checks import Checks
+from tests.harness.dependencies import CACHE_LIBRARIES
+from tests.harness.nodes import cluster
+from tests.harness.packages import require_programs
+from tests.harness.project import PICCOLO, TARGET
 
-PYTHON_PACKAGES = ("django==5.2.20", "django-redis==7.0.0", "redis==8.1.0")
-NODE_PACKAGES = ("keyv@5.6.0", "@keyv/redis@5.1.6")
-PROGRAMS = Path(__file__).resolve().parents[1] / "clients/caches"
+PROGRAMS = Path(__file__).resolve().parent / "clients/caches"
 LIMIT_MIB = 16
 # Of the keys that are read in the round in which they were written.
 MISSED_PERCENT_MAX = 2
 
 
-def commands(folder):
+def commands(target):
     """The command of each library."""
-    python = install(folder, PYTHON_PACKAGES, NODE_PACKAGES)
+    python = CACHE_LIBRARIES.activate(target)
+    require_programs("ruby", "node")
     return {
         "django-redis": [python, PROGRAMS / "with_django.py"],
         "Rails": ["ruby", PROGRAMS / "with_rails.rb"],
@@ -40,34 +40,34 @@ def evicted(nodes):
     return int(sum(node.metrics()["piccolo_evicted_keys_total"] for node in nodes))
 
 
-def play(nodes, name, command, rounds, goals):
+def play(nodes, name, command, rounds, checks):
     client = nodes[0].connect()
     for lot in range(LIMIT_MIB):
         client.call_all([("SET", f"{name}:{lot}:{key}", bytes(1024)) for key in range(1024)])
-    before, url = evicted(nodes), f"redis://127.0.0.1:{nodes[0].ports['client']}"
+    before, url = evicted(nodes), f"redis://127.0.0.1:{nodes[0].port}"
     ended = subprocess.run([*command, url, str(rounds)], stdout=subprocess.PIPE)
     gone = evicted(nodes) - before
-    goals.holds(f"{name}: no error while {gone} keys were evicted", ended.returncode == 0 and gone)
+    checks.holds(f"{name}: no error while {gone} keys were evicted", ended.returncode == 0 and gone)
     if ended.returncode == 0:
         missed = 100 - 100 * int(ended.stdout) / rounds
-        goals.at_most(f"{name}: % of new keys gone at once", missed, MISSED_PERCENT_MAX)
+        checks.at_most(f"{name}: % of new keys gone at once", missed, MISSED_PERCENT_MAX)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--nodes", type=int, nargs="+", default=[1, 3])
     parser.add_argument("--rounds", type=int, default=3000, help="some 16 kB are written in each")
-    parser.add_argument("--folder", type=Path, default="target/cache-libraries")
-    args, goals = parser.parse_args(), Goals()
-    libraries = commands(args.folder.resolve())
+    parser.add_argument("--target", type=Path, default=TARGET, help="where tests/setup installs")
+    args, checks = parser.parse_args(), Checks()
+    libraries = commands(args.target)
     flags = [f"--max-memory={LIMIT_MIB}m", "--evict=allkeys-lru"]
     for count in args.nodes:
         print(f"nodes: {count}")
         with cluster(args.piccolo, count, flags) as nodes:
             for name, command in libraries.items():
-                play(nodes, name, command, args.rounds, goals)
-    goals.end()
+                play(nodes, name, command, args.rounds, checks)
+    checks.end()
 
 
 if __name__ == "__main__":

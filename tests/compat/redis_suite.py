@@ -1,14 +1,13 @@
-#!/usr/bin/env python3
 """The test suite of Redis 7.0 in its external mode, on the units for what Piccolo has.
 
-Fetches Debian's source package into --folder, with lists of its own, so that apt on this machine
-stays as it is. Needs tclsh. Each unit gets a new node.
+The suite is that of Debian's source package: it needs `tests/setup --full`. Each unit gets a new
+node. Some of its tests measure time: run nothing beside them.
 
 A test may fail only for what the guide names: a command under "Not supported", or a
 difference whose words there are quoted below. Any other failure fails this tool, and so does
 a unit that does not come to its end.
 
-  redis_suite.py --piccolo target/release/piccolo [--shards 2] [--verbose] [UNIT ...]
+  python3 -m tests.compat.redis_suite [--shards 2] [--verbose] [UNIT ...]
 """
 
 import argparse
@@ -18,18 +17,19 @@ import re
 import subprocess
 from pathlib import Path
 
-from goals import Goals
-from nodes import cluster
+from tests.harness.checks import Checks
+from tests.harness.dependencies import REDIS
+from tests.harness.nodes import cluster
+from tests.harness.packages import require_programs
+from tests.harness.project import PICCOLO, ROOT, TARGET
 
 HERE = Path(__file__).resolve().parent
 GUIDE = "".join(
-    (HERE.parents[1] / "docs/guide" / page).read_text()
+    (ROOT / "docs/guide" / page).read_text()
     for page in ("commands.md", "clients.md", "collections.md", "scripts.md", "streams.md")
 )
 UNSUPPORTED = GUIDE.split("## Not supported")[1].split("Nor are there")[0]
 ABSENT = set(re.findall(r"[A-Z][A-Z_-]+", UNSUPPORTED))
-SOURCE = "deb-src http://deb.debian.org/debian bookworm main"
-VERSION = "7.0.15"
 # The others are about absent commands alone, or start servers of their own.
 UNITS = (
     *("type/string", "type/incr", "keyspace", "expire", "scan", "multi", "protocol", "quit"),
@@ -78,19 +78,12 @@ DIFFERENCES = {
 }
 
 
-def fetch(folder):
+def unpack(target):
     """The unpacked suite, which reads redis_suite.tcl before it begins."""
-    archive = folder / f"redis_{VERSION}.orig.tar.gz"
-    if not archive.exists():
-        (folder / "lists/partial").mkdir(parents=True, exist_ok=True)
-        (folder / "sources.list").write_text(SOURCE + "\n")
-        apt = ["apt-get", "-qq", f"-oDir::Etc::SourceList={folder}/sources.list"]
-        apt += ["-oDir::Etc::SourceParts=-", f"-oDir::State::Lists={folder}/lists"]
-        apt += [f"-oDir::Cache={folder}"]
-        subprocess.run([*apt, "update"], check=True)
-        subprocess.run([*apt, "source", "--download-only", "redis"], cwd=folder, check=True)
-    subprocess.run(["tar", "-xf", archive, f"redis-{VERSION}/tests"], cwd=folder, check=True)
-    tree = folder / f"redis-{VERSION}"
+    archive, folder = REDIS.archive(target), target / "redis-suite"
+    folder.mkdir(exist_ok=True)
+    tree = folder / f"redis-{REDIS.version}"
+    subprocess.run(["tar", "-xf", archive, f"{tree.name}/tests"], cwd=folder, check=True)
     helper = tree / "tests/test_helper.tcl"
     procedures, rest = helper.read_text().split("# parse arguments\n")
     helper.write_text(f"{procedures}source {{{HERE}/redis_suite.tcl}}\n{rest}")
@@ -106,7 +99,7 @@ def run(args, tree, unit):
     events.write_text("")
     with cluster(args.piccolo, 1, [f"--shards={args.shards}"]) as [node]:
         command = ["tclsh", "tests/test_helper.tcl", "--single", f"unit/{unit}", *OPTIONS]
-        command += ["--tags", LEFT_OUT, "--host", "127.0.0.1", "--port", str(node.ports["client"])]
+        command += ["--tags", LEFT_OUT, "--host", "127.0.0.1", "--port", str(node.port)]
         environment = {**os.environ, "PICCOLO_SUITE_EVENTS": str(events)}
         environment["PICCOLO_SUITE_DATABASE"] = DATABASES.get(unit, "0")
         with open(events.with_suffix(".log"), "w") as log:
@@ -156,22 +149,23 @@ def judge(events, verbose):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("units", nargs="*", default=UNITS)
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--shards", type=int, default=1)
-    parser.add_argument("--folder", type=Path, default="target/redis-suite")
+    parser.add_argument("--target", type=Path, default=TARGET, help="where tests/setup installs")
     parser.add_argument("--verbose", action="store_true", help="says why each failure is expected")
-    args, goals, total = parser.parse_args(), Goals(), collections.Counter()
+    args, checks, total = parser.parse_args(), Checks(), collections.Counter()
     if gone := [words for words in (*REFUSALS, *DIFFERENCES) if words not in GUIDE]:
         raise SystemExit(f"the guide no longer says: {gone}")
-    tree = fetch(args.folder.resolve())
+    require_programs("tclsh")
+    tree = unpack(args.target.resolve())
     summary = "{ok} pass, {excused} fail as documented, {wrong} otherwise, {ignore} left out"
     for unit in args.units:
         counts = judge(run(args, tree, unit), args.verbose)
         cut = "" if counts["done"] else f"; it did not end: see its log in {tree}"
-        goals.holds(f"{unit}: {summary.format_map(counts)}{cut}", not cut and not counts["wrong"])
+        checks.holds(f"{unit}: {summary.format_map(counts)}{cut}", not cut and not counts["wrong"])
         total += counts
     print(summary.format_map(total))
-    goals.end()
+    checks.end()
 
 
 if __name__ == "__main__":

@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
-"""Nodes serve on beside crowds of clients. Fails if a goal is missed.
+"""Nodes keep serving beside crowds of clients.
 
 idle    3000 clients at one of three nodes that were started with a soft limit of 1024 files: a new
-        client, an operator and a neighbour that restarts are answered within a second.
+        client, an operator and a neighbour that restarts are answered.
 unread  200 clients ask and read nothing, at a node with --max-memory 100m and 4 GB to address: it
         lives, answers another client all the time, and gives the memory back when they are gone.
 queued  The same with clients that queue commands after MULTI without end.
@@ -11,7 +10,9 @@ mget    The same with MGETs of 3000 such values, in 50 slots.
 exec    The same with transactions of 3000 GETs of them.
 keys    The same with KEYS, whose reply has 30 MB.
 
-  crowds.py --piccolo target/release/piccolo [--shards 2] [CROWD ...]
+Latencies are printed beside their goals, but fail nothing: `tests/bench/run crowds` shows them.
+
+  python3 -m tests.load.crowds [--shards 2] [CROWD ...]
 """
 
 import argparse
@@ -20,14 +21,17 @@ import selectors
 import socket
 import time
 
-from goals import Goals
-from nodes import cluster, settle, until
-from resp import encode
+from tests.harness import goals
+from tests.harness.checks import Checks
+from tests.harness.nodes import cluster, settle
+from tests.harness.project import PICCOLO
+from tests.harness.resp import encode
+from tests.harness.waiting import PATIENCE, until
 
 IDLE_CLIENTS = 3000
 GREEDY_CLIENTS = 200
 ANSWER_SECONDS_MAX = 1
-# What a node takes at most, so many seconds after the crowd has gone.
+# What a node takes at most once the crowd has gone, and the goal for how soon.
 LEFT_MIB_MAX = 150
 LEFT_SECONDS = 30
 VALUE = b"x" * 1000
@@ -44,12 +48,11 @@ GREEDY = {
 }
 
 
-def idle(args, goals):
+def idle(args, checks):
     with cluster(args.piccolo, 3, inside=["prlimit", "--nofile=1024:"]) as nodes:
         crowded, _, neighbour = nodes
         crowd = [crowded.connect() for _ in range(IDLE_CLIENTS)]
-        neighbour.process.terminate()
-        neighbour.process.wait()
+        neighbour.stop()
         neighbour.start(seed=crowded)
         settle(nodes)
         sets = [("SET", key, 1) for key in range(100)]
@@ -59,16 +62,15 @@ def idle(args, goals):
             "100 SETs at a restarted neighbour": lambda: neighbour.connect().call_all(sets),
         }.items():
             goals.at_most(f"seconds for {what}", timed(question), ANSWER_SECONDS_MAX)
-        goals.holds("the crowd is served", all(one.call("PING") == b"PONG" for one in crowd))
+        checks.holds("the crowd is served", all(one.call("PING") == b"PONG" for one in crowd))
 
 
-def greedy(args, goals, first, again):
+def greedy(args, checks, first, again):
     inside = ["prlimit", f"--as={4_000_000 << 10}"]
-    with cluster(args.piccolo, 1, ["--max-memory=100m", f"--shards={args.shards}"], inside) as [
-        node
-    ]:
+    flags = ["--max-memory=100m", f"--shards={args.shards}"]
+    with cluster(args.piccolo, 1, flags, inside) as [node]:
         fill(node.connect())
-        other, crowd = node.connect(), Crowd(node.ports["client"], first, again)
+        other, crowd = node.connect(), Crowd(node.port, first, again)
         calls = [("SET", "small", VALUE), ("GET", "small")]
         longest, most, end = 0, 0, time.monotonic() + args.seconds
         while time.monotonic() < end:
@@ -78,8 +80,10 @@ def greedy(args, goals, first, again):
         print(f"{most:.0f} MiB resident at most, {crowd.cut_off} clients cut off")
         crowd.leave()
         goals.at_most("seconds that another client waits", longest, ANSWER_SECONDS_MAX)
-        until(LEFT_SECONDS, lambda: resident_mib(node) <= LEFT_MIB_MAX)
-        goals.at_most("MiB resident afterwards", round(resident_mib(node)), LEFT_MIB_MAX)
+        left = time.monotonic()
+        until(PATIENCE, lambda: resident_mib(node) <= LEFT_MIB_MAX)
+        goals.at_most("seconds until the memory is returned", time.monotonic() - left, LEFT_SECONDS)
+        checks.at_most("MiB resident afterwards", round(resident_mib(node)), LEFT_MIB_MAX)
 
 
 def fill(client):
@@ -131,10 +135,10 @@ def main():
     crowds = ["idle", *GREEDY]
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("what", nargs="*", help=f"{', '.join(crowds)}; all unless said")
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--seconds", type=float, default=15, help="of each crowd but the idle one")
     parser.add_argument("--shards", type=int, default=2, help="of the node that those meet")
-    args, goals = parser.parse_args(), Goals()
+    args, checks = parser.parse_args(), Checks()
     if unknown := set(args.what) - set(crowds):
         parser.error(f"no such crowd: {', '.join(unknown)}")
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -143,12 +147,12 @@ def main():
         print(what)
         try:
             if what in GREEDY:
-                greedy(args, goals, *GREEDY[what])
+                greedy(args, checks, *GREEDY[what])
             else:
-                idle(args, goals)
+                idle(args, checks)
         except OSError as error:
-            goals.holds(f"the node answers: {error}", False)
-    goals.end()
+            checks.holds(f"the node answers: {error}", False)
+    checks.end()
 
 
 if __name__ == "__main__":

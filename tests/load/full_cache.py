@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A cache whose keys would take twice its memory, under an hour's worth of traffic.
 
 That is 18 million requests, 5000 a second, sent as fast as they are answered: half of them writes,
@@ -7,17 +6,18 @@ refused, a read finds the last value or none, and memory stays near the limit, b
 counts it and as the system does, less what the empty process took.
 
 Copies cannot be read while they follow. So at the end each node is killed and started again in
-turn, and those who take over have to have the very same keys and values. Fails if a goal is missed.
+turn, and those who take over have to have the very same keys and values.
 
-  full_cache.py --piccolo target/release/piccolo [--nodes 1 3] [--requests 18000000]
+  python3 -m tests.load.full_cache [--nodes 1 3] [--requests 18000000]
 """
 
 import argparse
 import random
 import zlib
 
-from goals import Goals
-from nodes import cluster, settle
+from tests.harness.checks import Checks
+from tests.harness.nodes import cluster, settle
+from tests.harness.project import PICCOLO
 
 VALUE_BYTES_MAX = 2000
 # Both in limits. The second is what the guide promises.
@@ -62,7 +62,7 @@ class Traffic:
         return ("SET", key, value) if start % 3 else ("SET", key, value, "EX", LIFE_SECONDS)
 
 
-def load(nodes, traffic, args, goals):
+def load(nodes, traffic, args, checks):
     clients, limit = [node.connect() for node in nodes], args.limit_mib << 20
     empty = min(node.metrics()[RESIDENT] for node in nodes)
     used = resident = 0
@@ -72,24 +72,24 @@ def load(nodes, traffic, args, goals):
             for metrics in (node.metrics() for node in nodes):
                 used, resident = max(used, metrics[USED]), max(resident, metrics[RESIDENT])
     evicted = sum(node.metrics()["piccolo_evicted_keys_total"] for node in nodes)
-    goals.holds(f"no error, {traffic.hits} hits, {evicted:.0f} evicted", traffic.hits and evicted)
-    goals.at_most("wrong values", traffic.wrong, 0)
-    goals.at_most("used memory, in limits", used / limit, USED_MAX)
+    checks.holds(f"no error, {traffic.hits} hits, {evicted:.0f} evicted", traffic.hits and evicted)
+    checks.at_most("wrong values", traffic.wrong, 0)
+    checks.at_most("used memory, in limits", used / limit, USED_MAX)
     what = f"resident memory ({resident / limit:.2f} in all) above that of the empty node"
-    goals.at_most(what, (resident - empty) / limit, RESIDENT_MAX)
+    checks.at_most(what, (resident - empty) / limit, RESIDENT_MAX)
 
 
-def compare_copies(nodes, traffic, goals):
+def compare_copies(nodes, traffic, checks):
     # Nothing is evicted from here on, and a node that starts again has no limit either.
     for node in nodes:
         node.connect().call("CONFIG", "SET", "maxmemory", 0, "maxmemory-policy", "noeviction")
     held = contents(nodes[0], traffic)
-    goals.holds(f"{len(held)} keys have their last value", held.items() <= traffic.written.items())
+    checks.holds(f"{len(held)} keys have their last value", held.items() <= traffic.written.items())
     for at, node in enumerate(nodes):
         other = nodes[at - 1]
         node.kill()
         differing = {key for key, _ in contents(other, traffic).items() ^ held.items()}
-        goals.at_most(f"keys that differ without {node.name}", len(differing), 0)
+        checks.at_most(f"keys that differ without {node.name}", len(differing), 0)
         node.start(seed=other)
         settle(nodes)
 
@@ -99,18 +99,18 @@ def contents(node, traffic):
     client, keys, held = node.connect(), list(traffic.written), {}
     for start in range(0, len(keys), PIPELINE):
         lot = keys[start : start + PIPELINE]
-        found = zip(lot, client.call("MGET", *lot), strict=True)
+        found = zip(lot, client.call_patiently("MGET", *lot), strict=True)
         held |= {key: zlib.crc32(value) for key, value in found if value is not None}
     return held
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--nodes", type=int, nargs="+", choices=[1, 3], default=[1, 3])
     parser.add_argument("--requests", type=int, default=18_000_000)
     parser.add_argument("--limit-mib", type=int, default=256)
-    args, goals = parser.parse_args(), Goals()
+    args, checks = parser.parse_args(), Checks()
     limit = args.limit_mib << 20
     for count in args.nodes:
         print(f"nodes: {count}")
@@ -118,10 +118,10 @@ def main():
         with cluster(args.piccolo, count, ["--evict=allkeys-lru"]) as nodes:
             for node in nodes:
                 node.connect().call("CONFIG", "SET", "maxmemory", limit)
-            load(nodes, traffic, args, goals)
+            load(nodes, traffic, args, checks)
             if count > 1:
-                compare_copies(nodes, traffic, goals)
-    goals.end()
+                compare_copies(nodes, traffic, checks)
+    checks.end()
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """What `installing.py` has made, under a real systemd that has booted an empty system folder.
 
-booted.py programs FOLDER | packages FOLDER
+python3 -m tests.packaging.booted programs FOLDER | packages FOLDER
 """
 
 import contextlib
@@ -10,12 +10,13 @@ import sys
 import tempfile
 from pathlib import Path
 
-from goals import Goals
-from installed import INSTALL, by_hand, example
-from nodes import until
-from system_folder import PATIENCE, ROOT, attempt, make, shell
+from tests.harness.checks import Checks
+from tests.harness.project import ROOT
+from tests.harness.waiting import PATIENCE, until
+from tests.packaging.installed import INSTALL, by_hand, example
+from tests.packaging.system_folder import attempt, make, shell
 
-goals = Goals()
+checks = Checks()
 
 
 @contextlib.contextmanager
@@ -46,11 +47,12 @@ def booted(place):
 
 def use(run, install):
     def soon(what, script, text):
-        goals.holds(what, until(PATIENCE, lambda: text in run(script).stdout))
+        checks.holds(what, until(PATIENCE, lambda: text in run(script).stdout))
 
     def does(what, script):
         done = run(script)
-        goals.holds(what if done.returncode == 0 else f"{what}: {done.stdout}", not done.returncode)
+        failed = done.returncode != 0
+        checks.holds(f"{what}: {done.stdout}" if failed else what, not failed)
 
     soon("systemd has booted", "systemctl is-active basic.target | grep -x active", "active")
     does("it is installed", f"{install}\nsystemctl daemon-reload")
@@ -80,7 +82,7 @@ def main(kind, folder):
     }[kind]
     with booted(make(shown)) as run:
         use(run, install)
-    goals.end()
+    checks.end()
 
 
 if __name__ == "__main__":

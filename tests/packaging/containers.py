@@ -1,23 +1,20 @@
-#!/usr/bin/env python3
 """The files for containers, without an engine: their linters, then `pods.py`. Needs root.
 
-Installs from PyPI and npm into --folder.
+Needs `tests/setup --full`.
 
-  containers.py --programs target/release
+  python3 -m tests.packaging.containers [--programs target/release]
 """
 
 import argparse
 import os
 import subprocess
-import tomllib
 from pathlib import Path
 
-from goals import Goals
-from packages import install
-from system_folder import ISOLATED, ROOT
+from tests.harness.checks import Checks
+from tests.harness.dependencies import CONTAINERS
+from tests.harness.project import PICCOLO, ROOT, RUST_VERSION, TARGET, VERSION
+from tests.packaging.system_folder import ISOLATED
 
-PYTHON_PACKAGES = ("check-jsonschema==0.39.0", "kubernetes-validate==1.37.0", "pyyaml")
-NODE_PACKAGES = ("dockerfile-utils@0.16.3",)
 IMAGE = ROOT / "deploy/container/Containerfile"
 COMPOSE = ROOT / "deploy/container/compose.yaml"
 MANIFEST = ROOT / "deploy/kubernetes/piccolo.yaml"
@@ -25,26 +22,26 @@ MANIFEST = ROOT / "deploy/kubernetes/piccolo.yaml"
 
 def main():
     parser = argparse.ArgumentParser(usage=__doc__)
-    parser.add_argument("--programs", type=os.path.abspath, default=ROOT / "target/release")
-    parser.add_argument("--folder", type=Path, default=ROOT / "target/installing")
+    parser.add_argument("--programs", type=os.path.abspath, default=PICCOLO.parent)
+    parser.add_argument("--target", type=Path, default=TARGET, help="where tests/setup installs")
     options = parser.parse_args()
-    python = install(options.folder, PYTHON_PACKAGES, NODE_PACKAGES)
+    python = CONTAINERS.activate(options.target)
+    linter = CONTAINERS.require(options.target) / "node_modules/.bin/dockerfile-utils"
     tools = python.parent
-    pods = (*ISOLATED, python, ROOT / "tests/packaging/pods.py", options.programs)
-    checks = {
-        "the Containerfile": (options.folder / "node_modules/.bin/dockerfile-utils", "lint", IMAGE),
+    pods = (*ISOLATED, python, "-m", "tests.packaging.pods", options.programs)
+    commands = {
+        "the Containerfile": (linter, "lint", IMAGE),
         "Compose's schema": (tools / "check-jsonschema", "--builtin-schema=compose-spec", COMPOSE),
         "Kubernetes' schema": (tools / "kubernetes-validate", "--strict", MANIFEST),
         "the nodes of Compose": (*pods, "compose", COMPOSE),
         "the nodes of Kubernetes": (*pods, "kubernetes", MANIFEST),
     }
-    goals = Goals()
-    project = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]
-    goals.holds("the image's Rust", f"FROM rust:{project['rust-version']}-" in IMAGE.read_text())
-    goals.holds("the image's tag", f"image: piccolo:{project['version']}" in MANIFEST.read_text())
-    for what, command in checks.items():
-        goals.holds(what, subprocess.run(command).returncode == 0)
-    goals.end()
+    checks = Checks()
+    checks.holds("the image's Rust", f"FROM rust:{RUST_VERSION}-" in IMAGE.read_text())
+    checks.holds("the image's tag", f"image: piccolo:{VERSION}\n" in MANIFEST.read_text())
+    for what, command in commands.items():
+        checks.holds(what, subprocess.run(command, cwd=ROOT).returncode == 0)
+    checks.end()
 
 
 if __name__ == "__main__":

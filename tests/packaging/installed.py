@@ -1,6 +1,6 @@
 """What `installing.py` has made, put into an empty system folder and used there.
 
-installed.py programs FOLDER | packages FOLDER
+python3 -m tests.packaging.installed programs FOLDER | packages FOLDER
 """
 
 import contextlib
@@ -9,15 +9,16 @@ import subprocess
 import sys
 from pathlib import Path
 
-from goals import Goals
-from nodes import until
-from system_folder import PATIENCE, PROGRAMS, ROOT, attempt, enter, shell
+from tests.harness.checks import Checks
+from tests.harness.project import ROOT, VERSION
+from tests.harness.waiting import PATIENCE, until
+from tests.packaging.system_folder import PROGRAMS, attempt, enter, shell
 
 SERVICES = ("piccolo", "cerializer")
 PACKAGED_UNITS = Path("/usr/lib/systemd/system")
 # The folder has libc, but no record of it.
 INSTALL = "dpkg --install --force-depends /packages/*.deb"
-goals = Goals()
+checks = Checks()
 
 
 def example(behind):
@@ -42,32 +43,35 @@ def programs(folder):
 def packages(folder):
     for package in folder.glob("*.deb"):
         needed = shell(f"dpkg-deb --field '{package}' Depends")
-        goals.holds(f"{package.name} depends on {needed}", "libc6 (>=" in needed)
+        checks.holds(f"{package.name} depends on {needed}", "libc6 (>=" in needed)
+        # Only with a tilde does a pre-release sort before its release.
+        version = shell(f"dpkg-deb --field '{package}' Version")
+        checks.holds(f"its version is {version}", version == f"{VERSION.replace('-', '~')}-1")
     enter({"/packages": folder, "/etc/groff": "/etc/groff"})
     shell(INSTALL)
     owner = shell("stat -c '%U %a' /var/lib/piccolo")
-    goals.holds("the data directory is the node's alone", owner == "piccolo 700")
-    goals.holds("no unit is enabled", not any(Path("/etc/systemd/system").iterdir()))
+    checks.holds("the data directory is the node's alone", owner == "piccolo 700")
+    checks.holds("no unit is enabled", not any(Path("/etc/systemd/system").iterdir()))
     for name in PROGRAMS:
         manuals(name)
     use(PACKAGED_UNITS)
 
     shell(f"echo 'shards = 2' >>/etc/piccolo.toml; {INSTALL}")
-    goals.holds("an upgrade keeps the settings", "shards = 2" in shell("cat /etc/piccolo.toml"))
+    checks.holds("an upgrade keeps the settings", "shards = 2" in shell("cat /etc/piccolo.toml"))
     shell(f"dpkg --remove piccolo; {INSTALL}")
-    goals.holds("so does a removal", "shards = 2" in shell("cat /etc/piccolo.toml"))
-    goals.holds("no unit is left masked", not any(Path("/etc/systemd/system").iterdir()))
+    checks.holds("so does a removal", "shards = 2" in shell("cat /etc/piccolo.toml"))
+    checks.holds("no unit is left masked", not any(Path("/etc/systemd/system").iterdir()))
     shell(f"dpkg --purge {' '.join(PROGRAMS)}")
     left = [path for path in ("/usr/bin/piccolo", "/etc/piccolo.toml") if Path(path).exists()]
-    goals.holds("purging takes program and settings away", not left)
+    checks.holds("purging takes program and settings away", not left)
     shell(INSTALL)
     with unit(PACKAGED_UNITS / "piccolo.service"):
-        goals.holds("the keys outlive that", says("redis-cli -p 7379 GET greeting", "of the unit"))
+        checks.holds("the keys outlive that", says("redis-cli -p 7379 GET greeting", "of the unit"))
 
 
 def manuals(name):
     page = shell(f"zcat /usr/share/man/man1/{name}.1.gz | groff -man -Tascii -P-cbou")
-    goals.holds(f"{name} has a man page", "--version" in page and "warning" not in page)
+    checks.holds(f"{name} has a man page", "--version" in page and "warning" not in page)
     completed = shell(f"""
         test -s /usr/share/zsh/vendor-completions/_{name}
         test -s /usr/share/fish/vendor_completions.d/{name}.fish
@@ -76,20 +80,20 @@ def manuals(name):
         _{name} {name} --vers {name}
         echo "${{COMPREPLY[@]}}"
     """)
-    goals.holds(f"bash completes {name}", completed == "--version")
+    checks.holds(f"bash completes {name}", completed == "--version")
 
 
 def use(units):
     with running("piccolo dev >/tmp/dev.log"):
-        goals.holds("piccolo dev gets ready", says("cat /tmp/dev.log", "Ctrl-C ends it."))
-        goals.holds("it serves Redis, REST and loadgen", serves("of dev"))
+        checks.holds("piccolo dev gets ready", says("cat /tmp/dev.log", "Ctrl-C ends it."))
+        checks.holds("it serves Redis, REST and loadgen", serves("of dev"))
     for name in SERVICES:
         faults = shell(f"systemd-analyze verify --recursive-errors=no {units}/{name}.service")
-        goals.holds(f"systemd finds no fault in {name}.service {faults}", not faults)
+        checks.holds(f"systemd finds no fault in {name}.service {faults}", not faults)
         access = shell(f"stat -c '%U:%G %a' /etc/{name}.toml")
-        goals.holds("its settings are hidden from others", access == f"root:{name} 640")
+        checks.holds("its settings are hidden from others", access == f"root:{name} 640")
     with unit(units / "piccolo.service"), unit(units / "cerializer.service"):
-        goals.holds("the units serve Redis, REST and loadgen", serves("of the unit"))
+        checks.holds("the units serve Redis, REST and loadgen", serves("of the unit"))
 
 
 def serves(value):
@@ -118,9 +122,9 @@ def running(command):
     process = subprocess.Popen(["bash", "-c", f"exec {command}"])
     yield
     process.terminate()
-    goals.holds(f"ends well: {command}", process.wait(PATIENCE) == 0)
+    checks.holds(f"ends well: {command}", process.wait(PATIENCE) == 0)
 
 
 if __name__ == "__main__":
     {"programs": programs, "packages": packages}[sys.argv[1]](Path(sys.argv[2]))
-    goals.end()
+    checks.end()

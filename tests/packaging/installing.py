@@ -1,17 +1,17 @@
-#!/usr/bin/env python3
 """Installs Piccolo in each way of the guide, and runs it in an empty system folder, also under
-systemd. Needs root.
+systemd. Needs root and `tests/setup --full`.
 
   git     `cargo install --git` of the last commit, by the names that people type
   crates  `cargo package`, and `cargo install` from nothing but the packed files
   deb     Debian packages of --programs: installed, upgraded, purged and installed again
 
-Builds are not optimised, and share the crates of others in --folder.
+Builds are not optimised, and share the crates of others in target/installing.
 
-  installing.py --programs target/release [git] [crates] [deb]
+  python3 -m tests.packaging.installing [--programs target/release] [git] [crates] [deb]
 """
 
 import argparse
+import json
 import os
 import subprocess
 import sys
@@ -19,9 +19,11 @@ import tempfile
 import time
 from pathlib import Path
 
-from system_folder import ISOLATED, PROGRAMS, ROOT
+from tests.harness.dependencies import CARGO_DEB
+from tests.harness.packages import require_programs
+from tests.harness.project import PICCOLO, ROOT, TARGET, VERSION
+from tests.packaging.system_folder import ISOLATED, PROGRAMS
 
-CARGO_DEB = "cargo-deb@3.8.0"
 # Built soonest, and alike whatever the profiles of a manifest say.
 CHEAP = {"CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"}
 
@@ -39,16 +41,23 @@ def git(work, _options):
     return "programs", work / "bin"
 
 
+def unpublished() -> list[str]:
+    """The packages of the workspace that have `publish = false`."""
+    command = ("cargo", "metadata", "--no-deps", "--format-version=1")
+    packages = json.loads(subprocess.check_output(command, cwd=ROOT))["packages"]
+    return [package["name"] for package in packages if package["publish"] == []]
+
+
 def crates(work, _options):
     # Not in the shared folder: cargo would take what it once unpacked of this version for current.
     pack = ("cargo", "package", "--quiet", "--locked", "--allow-dirty", "--target-dir", work)
     run(*pack, "-p", "piccolo-schema", "-p", "piccolo-client")
     # Installing them is what verifies the rest.
-    run(*pack, "--no-verify", "--workspace", "--exclude=piccolo-tests", "--exclude=piccolo-loom")
+    run(*pack, "--no-verify", "--workspace", *(f"--exclude={name}" for name in unpublished()))
     unpacked = {}
     for crate in work.glob("package/*.crate"):
         run("tar", "--touch", "-xf", crate, "-C", work)
-        unpacked[crate.stem.rpartition("-")[0]] = work / crate.stem
+        unpacked[crate.stem.removesuffix(f"-{VERSION}")] = work / crate.stem
     patches = [f'--config=patch.crates-io.{name}.path="{path}"' for name, path in unpacked.items()]
     for name in ("piccolo-engine", "piccolo-cerializer", "piccolo-loadgen"):
         install(work, "--path", unpacked[name], *patches)
@@ -56,8 +65,7 @@ def crates(work, _options):
 
 
 def deb(work, options):
-    tools = options.folder / "tools"
-    install(tools, CARGO_DEB, "--no-default-features")
+    tools = CARGO_DEB.require(options.target)
     build = ("env", f"PATH={tools}/bin:{os.environ['PATH']}", "deploy/debian/build")
     run(*build, options.programs, work, "--fast", "--compress-type=gzip", "--compress-system")
     return "packages", work
@@ -66,20 +74,21 @@ def deb(work, options):
 def main():
     parts = {part.__name__: part for part in (git, crates, deb)}
     parser = argparse.ArgumentParser(usage=__doc__)
-    parser.add_argument("--programs", type=os.path.abspath, default=ROOT / "target/release")
-    parser.add_argument("--folder", type=Path, default=ROOT / "target/installing")
+    parser.add_argument("--programs", type=os.path.abspath, default=PICCOLO.parent)
+    parser.add_argument("--target", type=Path, default=TARGET, help="where tests/setup installs")
     parser.add_argument("parts", nargs="*", default=parts)
     options = parser.parse_args()
     if unknown := set(options.parts) - set(parts):
         parser.error(f"no part is called {unknown.pop()}")
-    options.folder = options.folder.resolve()
-    os.environ.update(CHEAP, CARGO_TARGET_DIR=str(options.folder / "target"))
+    options.target = options.target.resolve()
+    require_programs("systemd-nspawn", "systemd-analyze", "groff", "dpkg-shlibdeps")
+    os.environ.update(CHEAP, CARGO_TARGET_DIR=str(options.target / "installing"))
     for name in options.parts:
         began = time.monotonic()
         with tempfile.TemporaryDirectory() as work:
             made = parts[name](Path(work), options)
-            for tool in ("installed.py", "booted.py"):
-                run(*ISOLATED, sys.executable, f"tests/packaging/{tool}", *made)
+            for tool in ("installed", "booted"):
+                run(*ISOLATED, sys.executable, "-m", f"tests.packaging.{tool}", *made)
         print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
 
 

@@ -3,7 +3,7 @@
 Arguments, variables, volumes and probes are those of the file. As under an engine, a node comes
 back with its name and its volume at another address, and a name is known only while its node runs.
 
-  pods.py PROGRAMS compose FILE | PROGRAMS kubernetes FILE
+  python3 -m tests.packaging.pods PROGRAMS compose FILE | PROGRAMS kubernetes FILE
 """
 
 import itertools
@@ -15,9 +15,9 @@ from pathlib import Path
 
 import yaml
 
-from goals import Goals
-from nodes import until
-from system_folder import PATIENCE, attempt, enter, shell
+from tests.harness.checks import Checks
+from tests.harness.waiting import PATIENCE, until
+from tests.packaging.system_folder import attempt, enter, shell
 
 PASSWORD = "open-sesame"
 # That of the Containerfile.
@@ -134,18 +134,18 @@ def play(pods):
     def have_keys():
         return all(pod.ask(f"MGET {' '.join(KEYS)}").split() == KEYS for pod in pods)
 
-    goals, engine = Goals(), Engine(pods)
+    checks, engine = Checks(), Engine(pods)
     engine.bring_up(pods)
     pods[0].ask("MSET " + " ".join(f"{key} {key}" for key in KEYS))
-    goals.holds(f"{len(pods)} nodes make one cluster", have_keys())
+    checks.holds(f"{len(pods)} nodes make one cluster", have_keys())
     for pod in reversed(pods):
         engine.replace([pod])
-        goals.holds(f"{pod.name} is replaced, and all serve every key", have_keys())
+        checks.holds(f"{pod.name} is replaced, and all serve every key", have_keys())
     engine.replace(pods)
-    goals.holds("all are replaced at once, and serve every key", have_keys())
+    checks.holds("all are replaced at once, and serve every key", have_keys())
     status = pods[0].inside("piccolo status --check")
-    goals.holds("piccolo status says OK", until(PATIENCE, lambda: not attempt(status).returncode))
-    goals.end()
+    checks.holds("piccolo status says OK", until(PATIENCE, lambda: not attempt(status).returncode))
+    checks.end()
 
 
 def main():

@@ -2,16 +2,14 @@
 
 import os
 import subprocess
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.harness.waiting import PATIENCE
+
 PROGRAMS = ("piccolo", "cerializer", "loadgen")
 # Before a command: its mounts, ports and processes are its own, and end with it.
 ISOLATED = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 PLACE = "/run/system"
-# Seconds that anything may take, unoptimised and on a busy machine.
-PATIENCE = 120
 
 LAYOUT = """
 mkdir -p usr etc/systemd/system var/lib/dpkg var/log run proc sys dev tmp .written .work

@@ -17,8 +17,9 @@ import program
 
 REQUESTS = 500
 KEYS = 1000
-# A client of a node that closed makes the others wait for ever.
-RUN_SECONDS_MAX = 20
+# With --cluster, a client of a node that closed makes the others wait for ever, and the run counts
+# as cut. Without, the timeout is an error, and only guards against a hang.
+RUN_SECONDS_MAX = {"cluster": 20, "single": 120}
 CUT = [
     "could not find node with ID",
     "Server closed the connection",
@@ -35,10 +36,10 @@ def run(mode, address):
     words += ["--cluster"] if mode == "cluster" else []
     try:
         done = subprocess.run(
-            words, capture_output=True, text=True, check=False, timeout=RUN_SECONDS_MAX
+            words, capture_output=True, text=True, check=False, timeout=RUN_SECONDS_MAX[mode]
         )
     except subprocess.TimeoutExpired:
-        return 0, f"{CUT[1]}, it seems: nothing for {RUN_SECONDS_MAX} s"
+        return 0, f"{CUT[1]}, it seems: nothing for {RUN_SECONDS_MAX[mode]} s"
     said = done.stdout + done.stderr
     rows = [line for line in said.splitlines() if line.startswith('"') and '"rps"' not in line]
     # A change of the map that it could follow, it tells as a warning.

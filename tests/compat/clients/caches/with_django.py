@@ -1,4 +1,4 @@
-"""django-redis on a full store: `with_django.py URL ROUNDS`, for tools/cache_libraries.py."""
+"""django-redis on a full store: `with_django.py URL ROUNDS`, for compat/cache_libraries.py."""
 
 import sys
 

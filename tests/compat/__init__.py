@@ -1,0 +1,1 @@
+"""Third-party clients, applications and test suites against Piccolo."""

@@ -1,0 +1,1 @@
+"""Long or hostile workloads against real nodes."""

@@ -1,0 +1,1 @@
+"""Installation methods, systemd units and container files."""
