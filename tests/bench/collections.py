@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
 """What hashes, lists, sets and sorted sets cost, beside redis-server in the same run.
 
 One shard without copies, 50 connections of redis-benchmark. Names and values have 16 bytes. In each
 round both servers are measured; a ratio is the median of those of the rounds. Every kind and size
 has new servers, so that no memory is used a second time.
 
-  bench_collections.py --piccolo target/release/piccolo [--rounds 5] [--elements 1000000]
+  python3 -m tests.bench.collections [--rounds 5] [--elements 1000000]
 """
 
 import argparse
@@ -15,9 +14,11 @@ import time
 from functools import partial
 from statistics import median
 
-from nodes import cluster, redis_server
-from resp import Client, encode
-from servers import microseconds, resident
+from tests.bench.subjects import one_shard
+from tests.harness.nodes import redis_server
+from tests.harness.project import PICCOLO
+from tests.harness.resp import encode
+from tests.harness.usage import microseconds, resident
 
 VALUE = "v" * 16
 # redis-benchmark puts a number of 12 digits in place of this.
@@ -54,8 +55,8 @@ LOADS = {
 
 @contextlib.contextmanager
 def both(piccolo):
-    with cluster(piccolo, 1, ["--shards=1", "--pin=off"]) as [node], redis_server() as redis:
-        yield [(node.process, node.ports["client"]), redis]
+    with one_shard(piccolo) as node, redis_server() as redis:
+        yield [node, redis]
 
 
 def filling(kind, size, elements):
@@ -68,19 +69,18 @@ def filling(kind, size, elements):
 
 def fill(server, commands, elements):
     """Returns by how many resident bytes an element the server has grown."""
-    process, port = server
-    client, before = Client(port), resident(process)
+    client, before = server.connect(), resident(server)
     for first in range(0, len(commands), PIPELINE):
         lot = commands[first : first + PIPELINE]
         client.socket.sendall(b"".join(lot))
         for _ in lot:
             client.reply()
-    return (resident(process) - before) / elements
+    return (resident(server) - before) / elements
 
 
 def milliseconds(server, command):
     """Until a command on a copy of the collection is answered, and a PING sent after that."""
-    client = Client(server[1])
+    client = server.connect()
     assert client.call("COPY", KEY, f"{KEY}copy") == b"1"
     began = time.perf_counter()
     client.call(*command.split())
@@ -116,7 +116,7 @@ def report(servers, kind, size, args):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--elements", type=int, default=1_000_000)
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)

@@ -1,7 +1,6 @@
-#!/usr/bin/env python3
 """Seconds from the start of `piccolo dev` until it is ready: the median of five.
 
-bench_dev.py --piccolo target/release/piccolo [flags of piccolo dev]
+python3 -m tests.bench.dev [flags of piccolo dev]
 """
 
 import argparse
@@ -9,7 +8,8 @@ import statistics
 import subprocess
 import time
 
-from goals import Goals
+from tests.harness import goals
+from tests.harness.project import PICCOLO
 
 STARTS = 5
 SECONDS_MAX = 5
@@ -30,12 +30,11 @@ def seconds_to_ready(command):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
-    (args, flags), goals = parser.parse_known_args(), Goals()
+    parser.add_argument("--piccolo", default=PICCOLO)
+    args, flags = parser.parse_known_args()
     times = [seconds_to_ready([args.piccolo, "dev", *flags]) for _ in range(STARTS)]
     print("seconds:", *(f"{seconds:.2f}" for seconds in times))
     goals.at_most("seconds until it is ready, median", statistics.median(times), SECONDS_MAX)
-    goals.end()
 
 
 if __name__ == "__main__":

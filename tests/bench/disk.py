@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What a data directory costs, beside a node without one and beside redis-server with its own.
 
 cost    CPU of all threads for a SET with everysec, a million keys of 100 bytes. Rewrites of the log
@@ -10,7 +9,7 @@ stuck   What a GET waits at most, but for one in a thousand, beside writes and a
         still for 3 s; and with the second after, in which the writes that waited catch up. Root
         only: it freezes a file system of its own.
 
-  bench_disk.py --piccolo target/release/piccolo --loadgen target/release/loadgen [WHAT ...]
+  python3 -m tests.bench.disk [WHAT ...]
 """
 
 import argparse
@@ -22,40 +21,24 @@ import subprocess
 import tempfile
 import time
 
-from goals import Goals
-from nodes import cluster, until
-from resp import Client, Refused
-from servers import cpu_s, free_ports
+from tests.harness import goals
+from tests.harness.nodes import cluster, redis_server
+from tests.harness.project import LOADGEN, PICCOLO
+from tests.harness.resp import Refused
+from tests.harness.usage import cpu_s, resident_peak
+from tests.harness.waiting import until
 
 # Pipeline: requests of a round, and CPU at most over a node without a disk and over redis-server.
 COST_GOALS = {1: (200_000, 1.05, 0.85), 16: (2_000_000, 1.6, 0.50)}
 STILL_SECONDS = 3
 
 
-class Redis:
-    """redis-server with an appendonly file."""
-
-    def __init__(self, folder):
-        self.folder, self.ports = folder, {"client": free_ports(1)[0]}
-        self.start()
-        await_loaded(self)
-
-    def start(self):
-        command = ["redis-server", "--port", str(self.ports["client"]), "--bind", "127.0.0.1"]
-        command += ["--save", "", "--appendonly", "yes"]
-        self.process = subprocess.Popen(command, cwd=self.folder, stdout=subprocess.DEVNULL)
-
-    def close(self):
-        stop(self)
-
-
-def stop(server):
-    server.process.terminate()
-    server.process.wait()
+def redis_with_aof(stack):
+    return stack.enter_context(redis_server("--appendonly", "yes"))
 
 
 def call(server, *words):
-    return Client(server.ports["client"]).call(*words)
+    return server.connect().call(*words)
 
 
 def await_loaded(server):
@@ -73,7 +56,7 @@ def node(args, stack, shards, folder=None):
 
 
 def loadgen(args, verb, server, *flags):
-    return [args.loadgen, verb, f"resp://127.0.0.1:{server.ports['client']}", *map(str, flags)]
+    return [args.loadgen, verb, f"resp://127.0.0.1:{server.port}", *map(str, flags)]
 
 
 def quietly(command):
@@ -81,12 +64,12 @@ def quietly(command):
 
 
 def micros_of_set(server, pipeline, requests, whole_rewrites=True):
-    command = ["redis-benchmark", "-p", server.ports["client"], "-t", "set", "-n", requests, "-q"]
-    before = cpu_s([server.process])
+    command = ["redis-benchmark", "-p", server.port, "-t", "set", "-n", requests, "-q"]
+    before = cpu_s([server])
     quietly(map(str, [*command, "-r", 1_000_000, "-d", 100, "-P", pipeline]))
     if whole_rewrites:
         await_rewritten(server)
-    return (cpu_s([server.process]) - before) * 1e6 / requests
+    return (cpu_s([server]) - before) * 1e6 / requests
 
 
 def is_rewriting(server):
@@ -97,8 +80,8 @@ def await_rewritten(server):
     until(600, lambda: not is_rewriting(server))
 
 
-def cost(args, goals, stack, folder):
-    redis = stack.enter_context(contextlib.closing(Redis(folder)))
+def cost(args, stack, folder):
+    redis = redis_with_aof(stack)
     servers = [node(args, stack, 1, folder), node(args, stack, 1), redis]
     for server in servers:
         micros_of_set(server, 64, 3_000_000)
@@ -114,7 +97,7 @@ def cost(args, goals, stack, folder):
             goals.at_most(f"pipeline {pipeline} over {other}", ratio, allowed[place])
 
 
-def images(args, goals, stack, folder):
+def images(args, stack, folder):
     ours, plain = node(args, stack, 1, folder), node(args, stack, 1)
     for server in (ours, plain):
         micros_of_set(server, 64, 3_000_000)
@@ -128,22 +111,16 @@ def images(args, goals, stack, folder):
     goals.at_most("pipeline 16 over no disk, amid one", statistics.median(ratios[True]), 1.6)
 
 
-def memory_kib(server, field):
-    with open(f"/proc/{server.process.pid}/status") as status:
-        return int(status.read().split(f"{field}:")[1].split()[0])
-
-
 def seconds_to_load(server):
-    stop(server)
+    server.stop()
     began = time.monotonic()
     server.start()
     await_loaded(server)
     return time.monotonic() - began
 
 
-def load(args, goals, stack, folder):
-    ours, redis = node(args, stack, 2, folder), Redis(folder)
-    stack.callback(redis.close)
+def load(args, stack, folder):
+    ours, redis = node(args, stack, 2, folder), redis_with_aof(stack)
     fill = ["--keys", args.keys, "-P", 64]
     for server in (ours, redis):
         quietly(loadgen(args, "load", server, *fill))
@@ -152,17 +129,18 @@ def load(args, goals, stack, folder):
     await_rewritten(redis)
     seconds = [seconds_to_load(server) for server in (ours, redis)]
     print(f"seconds to load: piccolo {seconds[0]:.1f}, redis-server {seconds[1]:.1f}")
-    goals.holds("all keys are back", int(call(ours, "DBSIZE")) == args.keys)
+    if (loaded := int(call(ours, "DBSIZE"))) != args.keys:
+        raise SystemExit(f"{loaded} of {args.keys} keys are back")
     goals.at_most("time over redis-server's", seconds[0] / seconds[1], 0.5)
-    data_kib = ours.metrics()["piccolo_memory_used_bytes"] / 1024
-    goals.at_most("memory over data while loading", memory_kib(ours, "VmHWM") / data_kib, 1.1)
+    data = ours.metrics()["piccolo_memory_used_bytes"]
+    goals.at_most("memory over data while loading", resident_peak(ours) / data, 1.1)
     while not ours.metrics()['piccolo_log_written_bytes_total{kind="image"}']:
         quietly(loadgen(args, "load", ours, *fill))
     await_rewritten(ours)
-    goals.at_most("memory over data while rewriting", memory_kib(ours, "VmHWM") / data_kib, 1.1)
+    goals.at_most("memory over data while rewriting", resident_peak(ours) / data, 1.1)
 
 
-def stuck(args, goals, stack, folder):
+def stuck(args, stack, folder):
     image, disk = f"{folder}/image", f"{folder}/disk"
     os.mkdir(disk)
     quietly(["mkfs.ext4", image, "2G"])
@@ -202,16 +180,15 @@ def wait_of_get(args, server, disk, seconds_after):
 def main():
     benches = {"cost": cost, "images": images, "load": load, "stuck": stuck}
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("what", nargs="*", help="cost, images, load, stuck; all unless said")
-    parser.add_argument("--piccolo", default="target/release/piccolo")
-    parser.add_argument("--loadgen", default="target/release/loadgen")
+    parser.add_argument("what", nargs="*", help="cost, images, load (these by default), stuck")
+    parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--loadgen", default=LOADGEN)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--keys", type=int, default=10_000_000, help="that are read back")
-    args, goals = parser.parse_args(), Goals()
-    for what in args.what or benches:
+    args = parser.parse_args()
+    for what in args.what or ("cost", "images", "load"):
         with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
-            benches[what](args, goals, stack, folder)
-    goals.end()
+            benches[what](args, stack, folder)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """How well and how cheaply a full store makes room, beside redis-server with allkeys-lru.
 
 hits    Reads keys of 100 bytes, and writes those that are not there: of three kinds of traffic, how
@@ -13,26 +12,24 @@ memory  What the process takes, by its limit (--limit-mib), while the sizes of v
 wait    What a GET waits at most, but for one in a thousand, beside 20,000 SETs of new keys a
         second: of a store that evicts, and of one without a limit.
 
-Fails if a goal is missed.
-
-  bench_evict.py --piccolo target/release/piccolo --loadgen target/release/loadgen
-  bench_evict.py --quick hits
+  python3 -m tests.bench.evict [WHAT ...]
+  python3 -m tests.bench.evict --quick hits
 """
 
 import argparse
 import json
-import os
 import random
-import signal
 import socket
 import statistics
 import subprocess
-import tempfile
 import time
 from itertools import accumulate
 
-from goals import Goals
-from servers import cpu_s, free_ports, resident
+from tests.bench.subjects import one_shard
+from tests.harness import goals
+from tests.harness.nodes import redis_server
+from tests.harness.project import LOADGEN, PICCOLO
+from tests.harness.usage import cpu_s, resident
 
 VALUE = b"x" * 100
 HIT_BYTES = len(b"$100\r\n\r\n") + len(VALUE)
@@ -48,25 +45,12 @@ NAMES = ("piccolo", "redis-server")
 SIZES = ("100..100", "10..3000", "60..200", "2000..2100", "20..60", "10..20000", "100..100")
 
 
-class Server:
-    """A server on loopback, and one connection to it."""
+class Cache:
+    """A server, and one connection to it that leaves replies unparsed, for speed."""
 
-    def __init__(self, command, port, folder):
-        self.process = subprocess.Popen(
-            command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        )
-        self.port = port
-        end = time.time() + 20
-        while True:
-            try:
-                self.stream = socket.create_connection(("127.0.0.1", port), timeout=20)
-                if not self.call("GET x").startswith("-"):
-                    return
-            except OSError:
-                pass
-            if time.time() > end or self.process.poll() is not None:
-                raise SystemExit(f"did not come up: {' '.join(command)}")
-            time.sleep(0.1)
+    def __init__(self, server):
+        self.process, self.port = server.process, server.port
+        self.stream = socket.create_connection(("127.0.0.1", server.port), timeout=20)
 
     def call(self, line):
         """One short command, and what comes first of its reply."""
@@ -89,24 +73,6 @@ class Server:
         while len(told) < bytes_least:
             told += self.stream.recv(1 << 20)
         return told
-
-    def stop(self):
-        self.stream.close()
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait()
-
-
-def piccolo(args, ports, folder):
-    command = [args.piccolo, "serve", "--create", "--name", "bench", "--replicas", "1"]
-    command += ["--shards", "1", "--pin", "off", "--drain", "0"]
-    for flag, port in zip(("client", "cluster-client", "peer", "admin"), ports, strict=True):
-        command += [f"--{flag}", f"127.0.0.1:{port}"]
-    return Server(command, ports[0], folder)
-
-
-def redis(port, folder):
-    command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1"]
-    return Server([*command, "--save", "", "--appendonly", "no"], port, folder)
 
 
 class Commands:
@@ -220,7 +186,7 @@ def hits_of(server, traffic, kind, room):
     return 100 * hits / counted, server.keys()
 
 
-def hits(args, servers, goals):
+def hits(args, servers):
     keys, kinds = 100_000 if args.quick else 1_000_000, KINDS
     if args.trace:
         traffic, kinds = Trace(args.trace, args.column), ("trace",)
@@ -244,7 +210,7 @@ def hits(args, servers, goals):
     goals.holds("above it in most", 2 * sum(points < 0 for points in behind) > len(behind))
 
 
-def cost(args, servers, goals):
+def cost(args, servers):
     many = 300_000 if args.quick else 2_000_000
     costs = [[] for _ in servers]
     for server in servers:
@@ -253,9 +219,9 @@ def cost(args, servers, goals):
         new_keys(server, 1_500_000)
     for _ in range(args.rounds):
         for server, single in zip(servers, costs, strict=True):
-            before, evicted = cpu_s([server.process]), server.info("evicted_keys")
+            before, evicted = cpu_s([server]), server.info("evicted_keys")
             new_keys(server, many)
-            single.append((cpu_s([server.process]) - before) * 1e6 / many)
+            single.append((cpu_s([server]) - before) * 1e6 / many)
             evicted = server.info("evicted_keys") - evicted
             assert evicted > many * 0.8, f"only {evicted} keys were evicted"
     ours, theirs = (statistics.median(single) for single in costs)
@@ -271,7 +237,7 @@ def new_keys(server, many):
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-def memory(args, servers, _):
+def memory(args, servers):
     limit, seconds = args.limit_mib << 20, 3 if args.quick else 20
     print("| values of | " + " | ".join(f"{name}: at most | at the end" for name in NAMES) + " |")
     print("|---|---:|---:|---:|---:|")
@@ -288,12 +254,12 @@ def memory(args, servers, _):
             taken = []
             while writes.poll() is None:
                 time.sleep(0.2)
-                taken.append(resident(server.process))
+                taken.append(resident(server))
             cells += [f"{max(taken) / limit:.2f}", f"{taken[-1] / limit:.2f}"]
         print(f"| {sizes} bytes | " + " | ".join(cells) + " |", flush=True)
 
 
-def wait(args, servers, goals):
+def wait(args, servers):
     server, seconds = servers[0], "3s" if args.quick else "10s"
     target, rounds = f"resp://127.0.0.1:{server.port}", {"0": [], "100mb": []}
     for _ in range(args.rounds):
@@ -329,29 +295,20 @@ def p999(told):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("what", nargs="*", help="hits, cost, memory, wait; all unless said")
-    parser.add_argument("--piccolo", default="target/release/piccolo")
-    parser.add_argument("--loadgen", default="target/release/loadgen")
+    parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--loadgen", default=LOADGEN)
     parser.add_argument("--trace", help="a file of requests, one a line under a head")
     parser.add_argument("--column", type=int, default=1, help="of it, from 0, that names the key")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--limit-mib", type=int, default=64, help="of memory")
     parser.add_argument("--requests", type=int, default=0, help="of each kind of traffic")
-    parser.add_argument("--first-port", type=int, default=0, help="of five; else any that are free")
     parser.add_argument("--quick", action="store_true", help="a tenth of the keys, in a minute")
-    args, goals = parser.parse_args(), Goals()
-    args.piccolo, args.loadgen = map(os.path.abspath, (args.piccolo, args.loadgen))
-    first = args.first_port
-    ports = list(range(first, first + 5)) if first else free_ports(5)
+    args = parser.parse_args()
     benches = {"hits": hits, "cost": cost, "memory": memory, "wait": wait}
-    with tempfile.TemporaryDirectory() as folder:
-        servers = [piccolo(args, ports[:4], folder), redis(ports[4], folder)]
-        try:
-            for what in args.what or benches:
-                benches[what](args, servers, goals)
-        finally:
-            for server in servers:
-                server.stop()
-    goals.end()
+    with one_shard(args.piccolo, "--replicas=1") as node, redis_server() as redis:
+        servers = [Cache(node), Cache(redis)]
+        for what in args.what or benches:
+            benches[what](args, servers)
 
 
 if __name__ == "__main__":

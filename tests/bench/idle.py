@@ -1,19 +1,19 @@
-#!/usr/bin/env python3
 """Connections that say nothing: the memory that a server keeps for each.
 
 Opens ten thousand, which both servers take unless told otherwise, has each say PING once, and
 prints by how much the server's own memory grew for each but the first 500. What the system keeps
 for its end of a connection is not counted.
 
-  bench_idle.py --piccolo target/release/piccolo [--redis]
+  python3 -m tests.bench.idle [--redis]
 """
 
 import argparse
 import resource
 import time
 
-import bench_large
-from resp import Client
+from tests.bench.subjects import node_or_redis
+from tests.harness.project import PICCOLO
+from tests.harness.resp import Client
 
 ALL = 10_000
 # These pay for what is made once.
@@ -22,7 +22,7 @@ FIRST = 500
 
 def private(server):
     """KiB that are this process's alone."""
-    with open(f"/proc/{server.pid}/smaps_rollup") as lines:
+    with open(f"/proc/{server.process.pid}/smaps_rollup") as lines:
         return sum(int(line.split()[1]) for line in lines if line.startswith("Private_"))
 
 
@@ -36,17 +36,16 @@ def clients(port, count):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--redis", action="store_true", help="redis-server in place of piccolo")
     args = parser.parse_args()
     args.shards = 1
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with bench_large.serving(args) as (server, port):
-        held = [bench_large.connect(port)]
-        held += clients(port, FIRST - len(held))
+    with node_or_redis(args) as server:
+        held = clients(server.port, FIRST)
         before = private(server)
-        held += clients(port, ALL - len(held))
+        held += clients(server.port, ALL - len(held))
         each = 1024 * (private(server) - before) / (ALL - FIRST)
         print(f"{len(held)} idle connections: {each:.0f} bytes each")
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Values of 64 MiB: the memory a server takes for them, and how long others wait.
 
 Twenty connections write and read ten keys at random, while a process of its own says PING once a
@@ -6,21 +5,19 @@ millisecond: beside the others it would wait for Python's lock and count that as
 Prints the peak of the server's resident memory beside what is stored, the longest answers to PING,
 and of piccolo the turns that took more than 5 ms, by the clock: waiting for a processor counts.
 
-  bench_large.py --piccolo target/release/piccolo [--shards 2] [--redis]
+  python3 -m tests.bench.large [--shards 2] [--redis]
 """
 
 import argparse
-import contextlib
 import multiprocessing
-import os
 import random
-import subprocess
-import tempfile
 import threading
 import time
 
-from resp import Client
-from servers import free_ports
+from tests.bench.subjects import node_or_redis
+from tests.harness.project import PICCOLO
+from tests.harness.resp import Client
+from tests.harness.usage import resident, resident_peak
 
 MIB = 1 << 20
 VALUE = 64 * MIB
@@ -53,54 +50,13 @@ def pings(port, until, answer):
     answer.send(sorted(took))
 
 
-def memory(server, field):
-    with open(f"/proc/{server.pid}/status") as lines:
-        return next(int(line.split()[1]) / 1024 for line in lines if line.startswith(field))
-
-
-def command(args, ports, folder):
-    if args.redis:
-        address = ["--bind", "127.0.0.1", "--port", str(ports[0])]
-        return ["redis-server", *address, "--save", "", "--dir", folder]
-    serve = [args.piccolo, "serve", "--create", "--name", "bench", "--replicas", "1"]
-    serve += ["--shards", str(args.shards)]
-    for door, port in zip(
-        ("--client", "--cluster-client", "--peer", "--admin"), ports, strict=True
-    ):
-        serve += [door, f"127.0.0.1:{port}"]
-    return serve
-
-
-def connect(port):
-    for _ in range(100):
-        try:
-            return Client(port)
-        except ConnectionRefusedError:
-            time.sleep(0.1)
-    raise SystemExit("the server does not listen")
-
-
-@contextlib.contextmanager
-def serving(args):
-    """A server of `args` for as long as it is needed: its process, and the port it listens at."""
-    ports = free_ports(4)
-    with tempfile.TemporaryDirectory() as folder:
-        with open(os.path.join(folder, "log"), "w") as log:
-            server = subprocess.Popen(command(args, ports, folder), stdout=log, stderr=log)
-        try:
-            yield server, ports[0]
-        finally:
-            server.terminate()
-            server.wait()
-
-
-def measure(server, port, args):
-    client = connect(port)
+def measure(server, args):
+    client, port = server.connect(), server.port
     if not args.redis:
         client.call("CONFIG", "SET", "slowlog-log-slower-than", SLOW_MICROS)
     for key in range(KEYS):
         client.call("SET", f"large:{key}", b"0" * VALUE)
-    stored = memory(server, "VmRSS")
+    stored = resident(server) / MIB
     until, done = time.monotonic() + args.seconds, []
     told, answer = multiprocessing.Pipe(duplex=False)
     multiprocessing.Process(target=pings, args=(port, until, answer)).start()
@@ -118,7 +74,7 @@ def measure(server, port, args):
     def at(share):
         return took[int(share * (len(took) - 1))] * 1000
 
-    peak = memory(server, "VmHWM")
+    peak = resident_peak(server) / MIB
     print(f"{len(done)} values in {args.seconds:g} s, {KEYS * VALUE // MIB} MiB stored")
     print(f"resident: {stored:.0f} MiB before, {peak:.0f} at most")
     print(f"PING: p50 {at(0.5):.1f}, p99 {at(0.99):.1f}, longest {at(1):.1f} ms")
@@ -130,13 +86,13 @@ def measure(server, port, args):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--redis", action="store_true", help="redis-server in place of piccolo")
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--seconds", type=float, default=20)
     args = parser.parse_args()
-    with serving(args) as (server, port):
-        measure(server, port, args)
+    with node_or_redis(args) as server:
+        measure(server, args)
 
 
 if __name__ == "__main__":

@@ -1,18 +1,18 @@
-#!/usr/bin/env python3
 """What other clients wait for beside commands on a million keys.
 
 One client asks for all of them by MGET, a few times, while a process of its own reads one key once
 in half a millisecond. Prints how long its answers took.
 
-  bench_many.py --piccolo target/release/piccolo [--shards 2] [--redis]
+  python3 -m tests.bench.many [--shards 2] [--redis]
 """
 
 import argparse
 import multiprocessing
 import time
 
-from bench_large import connect, serving
-from resp import encode
+from tests.bench.subjects import node_or_redis
+from tests.harness.project import PICCOLO
+from tests.harness.resp import Client, encode
 
 KEYS = 1_000_000
 PART = 50_000
@@ -20,7 +20,7 @@ ROUNDS = 5
 
 
 def reads(port, until, answer):
-    client, took = connect(port), []
+    client, took = Client(port), []
     while not until.is_set():
         begun = time.perf_counter()
         client.call("GET", "key:5")
@@ -40,13 +40,13 @@ def ask_for_all(client, question, length):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--redis", action="store_true", help="measure redis-server instead")
     args = parser.parse_args()
     keys, value = [b"key:%d" % number for number in range(KEYS)], b"v" * 20
-    with serving(args) as (_, port):
-        client = connect(port)
+    with node_or_redis(args) as server:
+        client, port = server.connect(), server.port
         for start in range(0, KEYS, PART):
             pairs = [word for key in keys[start : start + PART] for word in (key, value)]
             client.call("MSET", *pairs)

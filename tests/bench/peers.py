@@ -1,5 +1,4 @@
-#!/usr/bin/env python3
-"""bench_peers.py - start key:value servers on loopback, load them, measure them.
+"""Start key:value servers on loopback, load them, measure them.
 
 Own code, Python 3 stdlib only.  Needs redis-benchmark (for --tool rb) and/or
 memtier_benchmark (for --tool memtier) on PATH or in $RB / $MEMTIER.
@@ -20,15 +19,15 @@ Server spec (repeatable):   --server 'NAME@PORT=COMMAND'
    absolute path.  --attach 'NAME@PORT=PID' measures a server that is already running.
 
 Examples (each server on one line)
-  bench_peers.py --rounds 3 --secs 8 --workloads get/1,set/1,get/16,set/16
+  python3 -m tests.bench.peers --rounds 3 --secs 8 --workloads get/1,set/1,get/16,set/16
     --server 'redis@7001=redis-server --port {port} --bind 127.0.0.1 --save "" --dir {dir}'
     --server 'piccolo@7002=/path/to/piccolo serve --create --shards 1 --client 127.0.0.1:{port}
               --peer 127.0.0.1:7102 --admin 127.0.0.1:7202'
-  bench_peers.py --tool memtier --workloads mix90/1
+  python3 -m tests.bench.peers --tool memtier --workloads mix90/1
     --server 'mc:memcached@7003=memcached -u root -l 127.0.0.1 -p {port} -U 0 -m 4096 -t 2'
-  bench_peers.py --mem 5000000 --server ...          # RSS per key only
+  python3 -m tests.bench.peers --mem 5000000 --server ...          # RSS per key only
 Piccolo with all its defaults beside redis-server, on the cores that both share with the client:
-  bench_peers.py --workloads get/1,set/1,get/16,get/64
+  python3 -m tests.bench.peers --workloads get/1,set/1,get/16,get/64
     --server 'redis@7001=redis-server --port {port} --bind 127.0.0.1 --save "" --dir {dir}'
     --server 'piccolo@7379=/path/to/piccolo serve --create'
 """

@@ -1,10 +1,9 @@
-#!/usr/bin/env python3
 """The slowest answers with each --pin, once a quiet machine gets busy. Takes some 50 s.
 
 The node with `auto` first works undisturbed, so that it may bind its shard. Then half of the cores
 get a neighbour that spins, and the nodes are measured in turns.
 
-  bench_pin.py --piccolo target/release/piccolo --loadgen target/release/loadgen
+  python3 -m tests.bench.pin
 """
 
 import argparse
@@ -15,8 +14,9 @@ import statistics
 import subprocess
 import sys
 
-from goals import Goals
-from nodes import cluster
+from tests.harness import goals
+from tests.harness.nodes import cluster
+from tests.harness.project import LOADGEN, PICCOLO
 
 CORES = sorted(os.sched_getaffinity(0))
 # Of the p99.9 with `auto` to that with `off`; equal nodes differ on a busy machine, too.
@@ -25,7 +25,7 @@ RATIO_MAX = 1.5
 
 def measure(loadgen, node, seconds):
     """Operations a second, and the p99.9 in microseconds."""
-    command = [loadgen, "run", f"127.0.0.1:{node.ports['client']}", "--ratio=set=1", "--keys=10k"]
+    command = [loadgen, "run", f"127.0.0.1:{node.port}", "--ratio=set=1", "--keys=10k"]
     command += [f"--duration={seconds}s", "--format=json"]
     report = json.loads(subprocess.check_output(command))
     return report["operations_per_second"], report["by_operation"][0]["latency_us"]["p99_9"]
@@ -38,11 +38,11 @@ def is_bound(node):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
-    parser.add_argument("--loadgen", default="target/release/loadgen")
+    parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--loadgen", default=LOADGEN)
     parser.add_argument("--calm", type=int, default=15, help="seconds without neighbours")
     parser.add_argument("--rounds", type=int, default=9, help="of a second for each node")
-    args, goals = parser.parse_args(), Goals()
+    args = parser.parse_args()
     with contextlib.ExitStack() as stack:
         nodes = {
             pin: stack.enter_context(cluster(args.piccolo, 1, ["--shards=1", f"--pin={pin}"]))[0]
@@ -63,7 +63,6 @@ def main():
         print(f"--pin {pin!s:4} {rate:8.0f} ops/s, p99.9 {slowest:.0f} us")
     ratio = statistics.median(one["auto"][1] / one["off"][1] for one in rounds)
     goals.at_most("p99.9 of auto by that of off, median", ratio, RATIO_MAX)
-    goals.end()
 
 
 if __name__ == "__main__":

@@ -1,20 +1,20 @@
-#!/usr/bin/env python3
 """What a cluster costs that has nothing to do, and how soon it notices a crash all the same.
 
 Of clusters with all defaults, for the node that takes most: bytes of datagrams (without the headers
 of UDP and IP), bytes on links, and processor time. Then a node is killed, and keys of every node
-are written. Fails if a goal is missed.
+are written.
 
-  bench_quiet.py --piccolo target/release/piccolo [--nodes 3 12] [--seconds 30]
+  python3 -m tests.bench.quiet [--nodes 3 12] [--seconds 30]
 """
 
 import argparse
 import time
 
-from goals import Goals
-from nodes import cluster
-from resp import Refused
-from servers import cpu_s
+from tests.harness import goals
+from tests.harness.nodes import cluster
+from tests.harness.project import PICCOLO
+from tests.harness.resp import Refused
+from tests.harness.usage import cpu_s
 
 # Both by the number of nodes for which there is a goal.
 DATAGRAM_KB_MAX = {3: 1.5, 12: 8}
@@ -29,7 +29,7 @@ def spent(node):
     """So far: kB of datagrams, kB on links, hundredths of a second of processor."""
     metrics, name = node.metrics(), 'piccolo_network_transmit_bytes_total{proto="%s"}'
     sent = [metrics[name % way] / 1000 for way in ("gossip", "peer")]
-    return [*sent, 100 * cpu_s([node.process])]
+    return [*sent, 100 * cpu_s([node])]
 
 
 def rates(nodes, seconds):
@@ -59,10 +59,10 @@ def failover(nodes):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 12], help="3 or more each")
     parser.add_argument("--seconds", type=float, default=30)
-    args, goals = parser.parse_args(), Goals()
+    args = parser.parse_args()
     for count in args.nodes:
         with cluster(args.piccolo, count) as nodes:
             time.sleep(CALM_SECONDS)
@@ -76,7 +76,6 @@ def main():
             if count in CORE_PERCENT_MAX:
                 goals.at_most("% of a core", percent, CORE_PERCENT_MAX[count])
             goals.at_most("seconds from a crash to writes", failover(nodes), FAILOVER_SECONDS_MAX)
-    goals.end()
 
 
 if __name__ == "__main__":

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """CPU per HTTP request of cerializer and a node beside webdis and redis-server.
 
 Starts piccolo (one shard), cerializer, redis-server and webdis on loopback, loads them by wrk in
@@ -7,23 +6,27 @@ processes of a side have used. Prints medians over the rounds, and the ratio as 
 ratios of the single rounds: what disturbs the machine in one round disturbs both sides of that
 round's ratio. A batch of 100 reads is measured beside our own single GET.
 
-  bench_rest.py --piccolo target/release/piccolo --cerializer target/release/cerializer
+  python3 -m tests.bench.rest
 
 Needs wrk, webdis and redis-server (Debian packages of these names).
 """
 
 import argparse
+import contextlib
 import json
 import os
 import re
-import shutil
-import socket
 import statistics
 import subprocess
 import tempfile
-import time
+from pathlib import Path
 
-from servers import cpu_s, free_ports
+from tests.bench.subjects import one_shard
+from tests.harness.nodes import Server, redis_server, running
+from tests.harness.packages import require_programs
+from tests.harness.ports import reserved_ports
+from tests.harness.project import CERIALIZER, PICCOLO
+from tests.harness.usage import cpu_s
 
 KEYS = 10_000
 VALUE = "v" * 100
@@ -44,38 +47,17 @@ end
 """
 
 
-def wait_for(port, limit=30):
-    deadline = time.monotonic() + limit
-    while True:
-        try:
-            socket.create_connection(("127.0.0.1", port), 1).close()
-            return
-        except OSError:
-            if time.monotonic() > deadline:
-                raise SystemExit(f"nobody listens on {port}") from None
-            time.sleep(0.05)
+def sides(args, stack, folder):
+    """Servers and HTTP port of each side."""
 
+    def start(name, command, port):
+        return stack.enter_context(running(Server(name, command, port, Path(folder))))
 
-def start(command, folder, name):
-    with open(os.path.join(folder, name + ".log"), "w") as log:
-        return subprocess.Popen(command, stdout=log, stderr=log, cwd=folder)
-
-
-def sides(args, folder):
-    """Processes and port of each side."""
-    client, cluster, peer, admin, rest, redis, webdis = free_ports(7)
-    local = "127.0.0.1:%d"
-    node = [os.path.abspath(args.piccolo), "serve", "--create", "--name", "bench", "--shards", "1"]
-    node += ["--pin", "off", "--client", local % client, "--cluster-client", local % cluster]
-    node += ["--peer", local % peer]
-    node += ["--admin", local % admin]
-    front = [os.path.abspath(args.cerializer), "--listen", local % rest]
-    front += ["--nodes", local % client]
-    store = ["redis-server", "--port", str(redis), "--bind", "127.0.0.1", "--save", ""]
-    store += ["--appendonly", "no"]
+    rest, webdis = stack.enter_context(reserved_ports(2))
+    node, redis = stack.enter_context(one_shard(args.piccolo)), stack.enter_context(redis_server())
     config = {
         "redis_host": "127.0.0.1",
-        "redis_port": redis,
+        "redis_port": redis.port,
         "http_host": "127.0.0.1",
         "http_port": webdis,
         "threads": 1,
@@ -87,14 +69,9 @@ def sides(args, folder):
     }
     with open(os.path.join(folder, "webdis.json"), "w") as file:
         json.dump(config, file)
-    ours = [start(node, folder, "node")]
-    wait_for(client)
-    ours.append(start(front, folder, "cerializer"))
-    theirs = [start(store, folder, "redis")]
-    wait_for(redis)
-    theirs.append(start([args.webdis, os.path.join(folder, "webdis.json")], folder, "webdis"))
-    wait_for(rest)
-    wait_for(webdis)
+    front = [args.cerializer, f"--listen=127.0.0.1:{rest}", f"--nodes=127.0.0.1:{node.port}"]
+    ours = [node, start("cerializer", front, rest)]
+    theirs = [redis, start("webdis", [args.webdis, file.name], webdis)]
     return {"ours": (ours, rest), "theirs": (theirs, webdis)}
 
 
@@ -121,14 +98,14 @@ def scripts(folder):
     return files
 
 
-def run(processes, port, script, secs):
+def run(servers, port, script, secs):
     """Requests in one run of wrk, and microseconds of CPU for each."""
     command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{secs}s", "-s", script]
-    before = cpu_s(processes)
+    before = cpu_s(servers)
     out = subprocess.run(
         [*command, f"http://127.0.0.1:{port}"], check=True, text=True, stdout=subprocess.PIPE
     ).stdout
-    spent = cpu_s(processes) - before
+    spent = cpu_s(servers) - before
     if "Non-2xx" in out or "Socket errors" in out:
         raise SystemExit(out)
     requests = int(re.search(r"(\d+) requests in", out).group(1))
@@ -138,34 +115,27 @@ def run(processes, port, script, secs):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
-    parser.add_argument("--cerializer", default="target/release/cerializer")
+    parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--cerializer", default=CERIALIZER)
     parser.add_argument("--webdis", default="webdis")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--secs", type=int, default=4, help="seconds of one measurement")
     args = parser.parse_args()
-    if not shutil.which(args.webdis):
-        parser.error(f"{args.webdis} is missing (Debian: webdis)")
+    require_programs(args.webdis, "wrk", "redis-server")
     figures = {}
-    with tempfile.TemporaryDirectory() as folder:
-        both = sides(args, folder)
-        try:
-            files = scripts(folder)
-            for side, (processes, port) in both.items():
-                # So that every key is there, and nothing is measured cold.
-                run(processes, port, files[side, "put"], 2)
-            for _ in range(args.rounds):
-                for op in ("get", "put"):
-                    for side, (processes, port) in both.items():
-                        found = run(processes, port, files[side, op], args.secs)
-                        figures.setdefault((op, side), []).append(found)
-                found = run(*both["ours"], files["ours", "batch"], args.secs)
-                figures.setdefault(("batch", "ours"), []).append(found)
-        finally:
-            for processes, _ in both.values():
-                for process in processes:
-                    process.kill()
-                    process.wait()
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        both = sides(args, stack, folder)
+        files = scripts(folder)
+        for side, (servers, port) in both.items():
+            # So that every key is there, and nothing is measured cold.
+            run(servers, port, files[side, "put"], 2)
+        for _ in range(args.rounds):
+            for op in ("get", "put"):
+                for side, (servers, port) in both.items():
+                    found = run(servers, port, files[side, op], args.secs)
+                    figures.setdefault((op, side), []).append(found)
+            found = run(*both["ours"], files["ours", "batch"], args.secs)
+            figures.setdefault(("batch", "ours"), []).append(found)
     print("| request | cerializer + node us | webdis + redis us | ratio | requests/s of each |")
     print("|---|---:|---:|---:|---:|")
     for op in ("get", "put"):

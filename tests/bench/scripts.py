@@ -1,19 +1,20 @@
-#!/usr/bin/env python3
 """CPU of EVALSHA with one GET, beside redis-server in the same run.
 
 One shard, 50 connections of redis-benchmark, values of 100 bytes. The ratio is the median of those
 of the rounds, in each of which both servers are measured.
 
-  bench_scripts.py --piccolo target/release/piccolo [--rounds 5] [--keys 1000000]
+  python3 -m tests.bench.scripts [--rounds 5] [--keys 1000000]
 """
 
 import argparse
 from statistics import median
 
-from goals import Goals
-from nodes import cluster, redis_server
-from resp import Client
-from servers import microseconds
+from tests.bench.subjects import one_shard
+from tests.harness import goals
+from tests.harness.nodes import redis_server
+from tests.harness.project import PICCOLO
+from tests.harness.resp import Client
+from tests.harness.usage import microseconds
 
 SCRIPT = "return redis.call('get', KEYS[1])"
 VALUE = b"v" * 100
@@ -34,13 +35,13 @@ def prepare(port, keys):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--keys", type=int, default=1_000_000)
-    args, goals = parser.parse_args(), Goals()
-    with cluster(args.piccolo, 1, ["--shards=1", "--pin=off"]) as [node], redis_server() as redis:
-        servers = [(node.process, node.ports["client"]), redis]
-        [name] = {prepare(port, args.keys) for _, port in servers}
+    args = parser.parse_args()
+    with one_shard(args.piccolo) as node, redis_server() as redis:
+        servers = [node, redis]
+        [name] = {prepare(server.port, args.keys) for server in servers}
         for pipeline, (calls, goal) in WORKLOADS.items():
             load = f"-P {pipeline} -r {args.keys} EVALSHA {name} 1 key:__rand_int__"
             rounds = [
@@ -49,7 +50,6 @@ def main():
             ours, theirs = map(median, zip(*rounds, strict=True))
             what = f"pipeline {pipeline}: {ours:.2f} us beside {theirs:.2f} us of redis-server"
             goals.at_most(what, median(one / other for one, other in rounds), goal)
-    goals.end()
 
 
 if __name__ == "__main__":

@@ -1,19 +1,19 @@
-#!/usr/bin/env python3
 """What a SET of 10 MiB costs beside one of 1 MiB, with three copies.
 
 Processor time of all three nodes, with one client at one of them. In each round both sizes write as
-many bytes to the same keys, which another node then has to have. Fails if the goal is missed.
+many bytes to the same keys, which another node then has to have.
 
-  bench_sizes.py --piccolo target/release/piccolo [--rounds 7] [--mib 600]
+  python3 -m tests.bench.sizes [--rounds 7] [--mib 600]
 """
 
 import argparse
 import os
 import statistics
 
-from goals import Goals
-from nodes import cluster
-from servers import cpu_s
+from tests.harness import goals
+from tests.harness.nodes import cluster
+from tests.harness.project import PICCOLO
+from tests.harness.usage import cpu_s
 
 SIZES_MIB = (1, 10)
 RATIO_MAX = 12
@@ -23,14 +23,14 @@ KEYS = 6
 def cost(nodes, size_mib, all_mib):
     """Milliseconds for each SET."""
     client, value = nodes[0].connect(), os.urandom(size_mib << 20)
-    processes, count = [node.process for node in nodes], max(all_mib // size_mib, KEYS)
+    count = max(all_mib // size_mib, KEYS)
     # What the other size has left is given back outside of the measure.
     for key in range(KEYS):
         client.call("SET", key, bytes(len(value)))
-    before = cpu_s(processes)
+    before = cpu_s(nodes)
     for number in range(count):
         client.call("SET", number % KEYS, value)
-    spent = cpu_s(processes) - before
+    spent = cpu_s(nodes) - before
     if any(nodes[1].connect().call("GET", key) != value for key in range(KEYS)):
         raise SystemExit(f"a value of {size_mib} MiB is not what was written")
     return spent * 1000 / count
@@ -38,17 +38,16 @@ def cost(nodes, size_mib, all_mib):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--piccolo", default="target/release/piccolo")
+    parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--mib", type=int, default=600, help="written of each size in a round")
-    args, goals = parser.parse_args(), Goals()
+    args = parser.parse_args()
     with cluster(args.piccolo, 3, ["--shards=1"]) as nodes:
         rounds = [[cost(nodes, size, args.mib) for size in SIZES_MIB] for _ in range(args.rounds)]
     for size, costs in zip(SIZES_MIB, zip(*rounds, strict=True), strict=True):
         print(f"{size} MiB: {statistics.median(costs):.1f} ms ({min(costs):.1f}-{max(costs):.1f})")
     ratio = statistics.median(large / small for small, large in rounds)
     goals.at_most("10 MiB over 1 MiB", ratio, RATIO_MAX)
-    goals.end()
 
 
 if __name__ == "__main__":
