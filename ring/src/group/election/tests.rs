@@ -2,6 +2,7 @@
 //! leader serves under its lease never reads anything old.
 
 mod mishaps;
+mod scripted;
 mod words;
 mod world;
 

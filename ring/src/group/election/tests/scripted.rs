@@ -1,0 +1,80 @@
+//! Rules of a new term that the random tests and the model do not observe, or lack the voters for.
+
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
+use piccolo_schema::slot_message::{Body, Config, SlotMessage};
+
+use crate::group::{Group, Unbroken};
+
+const ME: NodeId = NodeId(1);
+const OLD_LEADER: NodeId = NodeId(2);
+const LAST: Version = Version { term: Term(4), seq: 10 };
+const COMMITTED: Version = Version { term: Term(4), seq: 8 };
+
+/// Delivers a message of the replica's own term.
+fn receive(group: &mut Group, from: NodeId, body: Body) {
+    let message = SlotMessage { slot: Slot::default(), era: Era::FIRST, term: group.term(), body };
+    group.receive(from, message, 0, &Unbroken, &mut Vec::new());
+}
+
+fn acknowledge(group: &mut Group, last: Version) {
+    receive(group, OLD_LEADER, Body::Ack { last, member: true, epoch: 1, config: 1 });
+}
+
+/// One of so many voters, which holds [`LAST`].
+fn follower(voters: u128) -> Group {
+    let mut group = Group::learn(ME, OLD_LEADER, Slot::default(), Era::FIRST, LAST.term);
+    let voters = (1..=voters).map(NodeId).collect();
+    let config = Config { version: 1, voters, learners: Vec::new() };
+    let close = Body::Close { snapshot: 1, last: LAST, committed: COMMITTED, config };
+    receive(&mut group, OLD_LEADER, Body::Open { snapshot: 1, ring: 0 });
+    receive(&mut group, OLD_LEADER, close);
+    group
+}
+
+/// The elected leader of two voters, which needs no lease. It has inherited uncommitted changes.
+fn new_leader() -> Group {
+    let mut group = follower(2);
+    receive(&mut group, OLD_LEADER, Body::Released(LAST.term));
+    group.stand(&Unbroken, &mut Vec::new());
+    for pre in [true, false] {
+        receive(&mut group, OLD_LEADER, Body::Vote { pre });
+    }
+    assert!(group.is_leader());
+    group
+}
+
+#[test]
+fn a_new_leader_serves_once_a_change_of_its_term_is_committed() {
+    let mut group = new_leader();
+    assert!(!group.serves() && group.holds());
+    let first_of_term = group.last();
+    acknowledge(&mut group, first_of_term);
+    assert!(group.serves());
+}
+
+/// Figure 8 of the Raft paper: a later leader may overwrite an old change that a majority holds.
+#[test]
+fn a_change_of_an_old_term_commits_only_with_one_of_the_current_term() {
+    let mut group = new_leader();
+    acknowledge(&mut group, LAST);
+    assert_eq!(group.committed(), COMMITTED);
+    let first_of_term = group.last();
+    acknowledge(&mut group, first_of_term);
+    assert_eq!(group.committed(), first_of_term);
+}
+
+/// The old leader is free to vote for another candidate in the terms after the next. With five
+/// voters, that candidate's majority need not overlap the real votes counted here.
+#[test]
+fn a_leader_transfer_counts_as_a_vote_in_the_next_term_only() {
+    let mut group = follower(5);
+    receive(&mut group, OLD_LEADER, Body::Stand(LAST));
+    assert_eq!(group.term(), Term(5));
+    group.stand(&Unbroken, &mut Vec::new());
+    receive(&mut group, NodeId(3), Body::Vote { pre: true });
+    assert_eq!(group.term(), Term(6));
+    receive(&mut group, NodeId(3), Body::Vote { pre: false });
+    assert!(!group.is_leader(), "two of five voters have voted in term 6");
+    receive(&mut group, NodeId(4), Body::Vote { pre: false });
+    assert!(group.is_leader());
+}
