@@ -27,16 +27,23 @@ pub mod world;
 
 use std::ops::Range;
 
-/// Runs `case` for every seed of the range. `PICCOLO_SEED=7` runs that seed alone,
-/// `PICCOLO_SEEDS=1000` runs so many from the start of the range. Says whether all of the range
-/// were run: what is to be seen in some seed may be missing in fewer.
+/// Plain `cargo test` runs one in this many seeds of a test.
+const QUICK_DIVISOR: u64 = 8;
+
+/// Runs `case` for the first eighth of the seeds, or for all with `PICCOLO_WIDE=1`, which
+/// `tests/run` sets. `PICCOLO_SEED=7` runs that seed alone, and `PICCOLO_SEEDS=1000` that many from
+/// the start of the range. Returns whether the whole range ran: an event that some seed must show
+/// may be missing in fewer.
 pub fn for_seeds(name: &str, range: Range<u64>, mut case: impl FnMut(u64)) -> bool {
     let whole = range.clone();
     let number = |variable| -> Option<u64> { std::env::var(variable).ok()?.parse().ok() };
     let range = match (number("PICCOLO_SEED"), number("PICCOLO_SEEDS")) {
         (Some(seed), _) => seed..seed + 1,
         (None, Some(count)) => range.start..range.start + count,
-        (None, None) => range,
+        (None, None) if number("PICCOLO_WIDE") == Some(1) => range,
+        (None, None) => {
+            range.start..range.start + (range.end - range.start).div_ceil(QUICK_DIVISOR)
+        }
     };
     for seed in range.clone() {
         let mut replay = Replay { name, seed, passed: false };
@@ -58,12 +65,9 @@ impl Drop for Replay<'_> {
     fn drop(&mut self) {
         let Self { name, seed, passed } = self;
         if !*passed {
-            // With other slots a seed plays another cluster. Cases that are `test = false` are only
-            // found if their target is named.
+            // With another number of slots, the same seed gives another cluster.
             let slots = if cfg!(feature = "few-slots") { "--features few-slots " } else { "" };
-            eprintln!(
-                "replay: PICCOLO_SEED={seed} cargo test -p piccolo-tests {slots}--test '*' {name}"
-            );
+            eprintln!("replay: PICCOLO_SEED={seed} cargo test {slots}-- --include-ignored {name}");
         }
     }
 }

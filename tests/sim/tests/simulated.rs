@@ -87,6 +87,7 @@ fn moved(before: &[Option<usize>], after: &[Option<usize>]) -> f64 {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_joins_and_another_leaves_and_no_client_sees_an_error() {
     for_seeds("a_node_joins_and_another_leaves_and_no_client_sees_an_error", SEEDS, |seed| {
         let (shards, last) = (1 + (seed % 3) as u16, 1 + (seed / 3 % 3) as u16);
@@ -120,6 +121,7 @@ fn a_node_joins_and_another_leaves_and_no_client_sees_an_error() {
 /// Large values take another link between nodes than small ones. Every other seed moves slots
 /// meanwhile, and every fourth tears links.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn large_and_small_values_of_a_key_keep_their_order_in_one_pipeline() {
     let name = "large_and_small_values_of_a_key_keep_their_order_in_one_pipeline";
     for_seeds(name, SEEDS, |seed| {
@@ -150,6 +152,7 @@ fn large_and_small_values_of_a_key_keep_their_order_in_one_pipeline() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn scans_and_counts_hold_while_slots_move() {
     for_seeds("scans_and_counts_hold_while_slots_move", SEEDS, |seed| {
         let mut world = three_and_clients(seed, &[2, 1, 1, 2], 3);
@@ -172,6 +175,7 @@ fn scans_and_counts_hold_while_slots_move() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn links_torn_while_nodes_come_and_go_lose_nothing() {
     for_seeds("links_torn_while_nodes_come_and_go_lose_nothing", SEEDS, |seed| {
         let mut world = World::new(seed, &[1, 2, 1, 1 + (seed % 3) as u16]);
@@ -213,6 +217,7 @@ fn links_torn_while_nodes_come_and_go_lose_nothing() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_killed_comes_back_under_its_name() {
     for_seeds("a_node_killed_comes_back_under_its_name", SEEDS, |seed| {
         let mut world = three_and_clients(seed, &[1, 2, 1 + (seed % 3) as u16, 1], 5);
@@ -231,6 +236,7 @@ fn a_node_killed_comes_back_under_its_name() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_cut_off_for_a_minute_converges() {
     for_seeds("a_node_cut_off_for_a_minute_converges", SEEDS, |seed| {
         let mut world = three_and_clients(seed, &[1, 2, 1 + (seed % 3) as u16, 1], 4);
@@ -282,6 +288,7 @@ fn until_a_part_is_learned(world: &mut World, slot: Slot, ends: (usize, usize), 
 /// A learner with a part of a slot has no vote and never will: whoever is to own the slot begins
 /// it anew.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_leader_lost_in_the_middle_of_a_snapshot_leaves_no_slot_without_one() {
     let name = "a_leader_lost_in_the_middle_of_a_snapshot_leaves_no_slot_without_one";
     for_seeds(name, SEEDS, |seed| {
@@ -323,6 +330,7 @@ fn a_leader_lost_in_the_middle_of_a_snapshot_leaves_no_slot_without_one() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn cluster_clients_are_sent_on_and_meet_no_error() {
     for_seeds("cluster_clients_are_sent_on_and_meet_no_error", SEEDS, |seed| {
         let mut world = three_and_clients(seed, &[1 + (seed % 3) as u16, 2, 1, 2], 2);
@@ -349,6 +357,7 @@ fn cluster_clients_are_sent_on_and_meet_no_error() {
 
 /// The ring keeps a place for the dead in their grace; who leaves meanwhile must not wait for them.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_that_leaves_while_another_is_dead_loses_nothing_of_its_own() {
     let name = "a_node_that_leaves_while_another_is_dead_loses_nothing_of_its_own";
     for_seeds(name, SEEDS, |seed| {
@@ -380,6 +389,7 @@ fn a_node_that_leaves_while_another_is_dead_loses_nothing_of_its_own() {
 /// Nodes are replaced one by one without a good-bye. Those long dead must not count against the
 /// majority that brings slots back. Four graces long each.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn nodes_lost_one_after_another_leave_no_slot_away() {
     for_seeds("nodes_lost_one_after_another_leave_no_slot_away", SEEDS, |seed| {
         let mut world = World::new(seed, &[1, 1 + (seed % 2) as u16, 1, 1]);
@@ -399,6 +409,7 @@ fn nodes_lost_one_after_another_leave_no_slot_away() {
 /// An operator need not wait for the grace: what a dead member led is served again within seconds
 /// of its removal, and a later life of its name comes in. Of two, either may go.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn the_slots_of_a_removed_member_are_served_at_once() {
     for_seeds("the_slots_of_a_removed_member_are_served_at_once", SEEDS, |seed| {
         let mut world = World::new(seed, &[1, 2, 1 + (seed % 3) as u16]);
@@ -424,6 +435,7 @@ fn the_slots_of_a_removed_member_are_served_at_once() {
 
 /// The creator is gone before anybody has heard from it who leads what.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_cluster_whose_creator_is_lost_at_once_begins_without_it() {
     for_seeds("a_cluster_whose_creator_is_lost_at_once_begins_without_it", SEEDS, |seed| {
         let mut world = World::new(seed, &[1, 2, 1 + (seed % 3) as u16]);
@@ -448,6 +460,7 @@ fn a_cluster_whose_creator_is_lost_at_once_begins_without_it() {
 /// nobody within a second, and the others are free to vote against it within another; it is
 /// supported again as soon as it is back, though by then nobody holds it dead.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn nodes_support_whom_they_hear_and_nobody_else() {
     for_seeds("nodes_support_whom_they_hear_and_nobody_else", SEEDS, |seed| {
         let mut world = World::new(seed, &[1, 2, 1 + (seed % 3) as u16]);

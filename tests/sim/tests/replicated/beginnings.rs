@@ -54,6 +54,7 @@ fn lose(world: &mut World, victim: usize) {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn what_a_new_cluster_acknowledges_outlives_its_founder() {
     for_seeds("what_a_new_cluster_acknowledges_outlives_its_founder", SEEDS, |seed| {
         let mut world = World::with_copies(seed, &[1, 2, 1], 3);
@@ -63,6 +64,7 @@ fn what_a_new_cluster_acknowledges_outlives_its_founder() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn what_is_acknowledged_just_after_an_outage_outlives_a_disk() {
     for_seeds("what_is_acknowledged_just_after_an_outage_outlives_a_disk", SEEDS, |seed| {
         let mut world = World::with_copies(seed, &[1, 2, 1], 3);
@@ -77,6 +79,7 @@ fn what_is_acknowledged_just_after_an_outage_outlives_a_disk() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_founder_takes_writes_alone_only_while_its_fellows_are_silent() {
     for_seeds("a_founder_takes_writes_alone_only_while_its_fellows_are_silent", SEEDS, |seed| {
         let mut world = World::with_copies(seed, &[1, 2, 1], 3);
@@ -102,6 +105,7 @@ fn a_founder_takes_writes_alone_only_while_its_fellows_are_silent() {
 
 /// Test suites start a cluster, and flush it.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn deletions_in_empty_slots_wait_for_no_copy() {
     for_seeds("deletions_in_empty_slots_wait_for_no_copy", SEEDS, |seed| {
         let mut world = World::with_copies(seed, &[1, 2, 1], 3);

@@ -51,6 +51,7 @@ fn held(world: &mut World) -> Vec<u64> {
 /// What the leader evicts its followers do, whoever leads: one of them crashes in the middle, and
 /// comes back with nothing.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn full_copies_are_the_same_and_below_their_limit_whoever_crashes() {
     let name = "full_copies_are_the_same_and_below_their_limit_whoever_crashes";
     for_seeds(name, 0..1, |seed| {
@@ -82,6 +83,7 @@ fn full_copies_are_the_same_and_below_their_limit_whoever_crashes() {
 
 /// First all keys share a hashtag, and then nobody wants them any more.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn no_leader_keeps_its_part_of_a_full_cache_for_ever() {
     for_seeds("no_leader_keeps_its_part_of_a_full_cache_for_ever", 0..1, |seed| {
         let mut world = three(seed);
@@ -99,6 +101,7 @@ fn no_leader_keeps_its_part_of_a_full_cache_for_ever() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_that_died_full_has_nothing_refused() {
     for_seeds("a_node_that_died_full_has_nothing_refused", 0..1, |seed| {
         let mut world = three(seed);
@@ -116,6 +119,7 @@ fn a_node_that_died_full_has_nothing_refused() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_smaller_node_that_was_relieved_is_not_overfilled_again() {
     for_seeds("a_smaller_node_that_was_relieved_is_not_overfilled_again", 0..1, |seed| {
         let mut world = three(seed);

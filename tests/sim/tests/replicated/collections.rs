@@ -170,6 +170,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_snapshot_that_stands_inside_a_collection_misses_no_change() {
     for_seeds("a_snapshot_that_stands_inside_a_collection_misses_no_change", 0..SCENES, |seed| {
         let mut scene = Scene::new(seed, World::with_copies(seed, &[1, 2], 2));
@@ -186,6 +187,7 @@ fn a_snapshot_that_stands_inside_a_collection_misses_no_change() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn an_image_that_stands_inside_a_collection_misses_no_change() {
     for_seeds("an_image_that_stands_inside_a_collection_misses_no_change", 0..SCENES, |seed| {
         let mut world = World::new(seed, &[1]);

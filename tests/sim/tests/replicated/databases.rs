@@ -129,6 +129,7 @@ fn answer_of(heard: &[Value]) -> Option<Answer> {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn transactions_over_any_keys_are_linearizable_through_crashes() {
     for_seeds("transactions_over_any_keys_are_linearizable_through_crashes", 0..4, |seed| {
         let (mut world, mut calls) = (three(seed), Vec::new());
@@ -189,6 +190,7 @@ fn begin_snapshot(world: &mut World, leader: usize, learner: usize) {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_slot_of_100_000_keys_arrives_whole_through_a_crash_and_a_pause() {
     for_seeds("a_slot_of_100_000_keys_arrives_whole_through_a_crash_and_a_pause", 0..1, |seed| {
         let mut world = three(seed);

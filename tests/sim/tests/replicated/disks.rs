@@ -44,6 +44,7 @@ fn outage(world: &mut World, back: &[usize]) {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn others_lead_while_a_disk_is_full_and_it_catches_up_afterwards() {
     for_seeds("others_lead_while_a_disk_is_full_and_it_catches_up_afterwards", SEEDS, |seed| {
         let mut world = with_directories(seed, 3, Keeps::Keys);
@@ -68,6 +69,7 @@ fn others_lead_while_a_disk_is_full_and_it_catches_up_afterwards() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn what_has_moved_away_is_forgotten_and_no_client_sees_an_error() {
     for_seeds("what_has_moved_away_is_forgotten_and_no_client_sees_an_error", SEEDS, |seed| {
         let mut world = with_directories(seed, 3, Keeps::Keys);
@@ -86,6 +88,7 @@ fn what_has_moved_away_is_forgotten_and_no_client_sees_an_error() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn directories_are_given_to_one_node_after_the_other() {
     for_seeds("directories_are_given_to_one_node_after_the_other", SEEDS, |seed| {
         let mut world = crate::three_copies(seed, 3, 3);
@@ -105,6 +108,7 @@ fn directories_are_given_to_one_node_after_the_other() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn caches_that_keep_their_members_form_the_same_cluster_again() {
     for_seeds("caches_that_keep_their_members_form_the_same_cluster_again", SEEDS, |seed| {
         let mut world = with_directories(seed, 3, Keeps::Members);
@@ -121,6 +125,7 @@ fn caches_that_keep_their_members_form_the_same_cluster_again() {
 
 /// It would begin every slot in a later era, with what was there long ago.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_backup_from_before_the_others_came_does_not_take_their_place() {
     for_seeds("a_backup_from_before_the_others_came_does_not_take_their_place", SEEDS, |seed| {
         let (mut world, backup) = grown_since_a_backup(seed);
@@ -138,6 +143,7 @@ fn a_backup_from_before_the_others_came_does_not_take_their_place() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn beside_a_full_disk_the_others_restart_and_get_their_copies() {
     for_seeds("beside_a_full_disk_the_others_restart_and_get_their_copies", SEEDS, |seed| {
         let mut world = with_directories(seed, 3, Keeps::Keys);
@@ -157,6 +163,7 @@ fn beside_a_full_disk_the_others_restart_and_get_their_copies() {
 
 /// Whether it is back before them or behind them.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn after_an_outage_such_a_backup_replaces_nothing_on_the_disks_of_the_others() {
     for_seeds("after_an_outage_such_a_backup_replaces_nothing", 0..2, |seed| {
         let (mut world, backup) = grown_since_a_backup(seed);
@@ -177,6 +184,7 @@ fn after_an_outage_such_a_backup_replaces_nothing_on_the_disks_of_the_others() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_cluster_comes_back_over_links_too_narrow_to_ask_about_all_slots_at_once() {
     let name = "a_cluster_comes_back_over_links_too_narrow_to_ask_about_all_slots_at_once";
     for_seeds(name, SEEDS, |seed| {

@@ -28,6 +28,7 @@ fn three(seed: u64) -> (World, Slot) {
 /// A follower stands still for three seconds in the middle of a snapshot. What is written meanwhile
 /// behind the cursor must not be missing there.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_learner_that_stands_still_in_the_middle_of_a_snapshot_misses_nothing() {
     let name = "a_learner_that_stands_still_in_the_middle_of_a_snapshot_misses_nothing";
     for_seeds(name, 0..1, |seed| {
@@ -87,6 +88,7 @@ fn write_on(world: &mut World, host: usize, key: &[u8], bytes: usize, count: usi
 /// Who leads and hears nobody, or stands and is not elected, holds work. What its asker has given
 /// up is let go, or the last node that has the keys dies of clients that ask again.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn work_that_nobody_waits_for_takes_no_memory() {
     for_seeds("work_that_nobody_waits_for_takes_no_memory", 0..2, |seed| {
         let (mut world, mut slot) = three(seed);
@@ -116,6 +118,7 @@ fn work_that_nobody_waits_for_takes_no_memory() {
 /// Four copies; two of the nodes are killed and started anew at once. The leader of a slot is left,
 /// and so is the first voter, which goes on in a new era: not while the other one has its support.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn nobody_goes_on_beside_a_leader_that_it_supports() {
     for_seeds("nobody_goes_on_beside_a_leader_that_it_supports", 0..1, |seed| {
         let mut world = World::with_copies(seed, &[1; 4], 4);
@@ -172,6 +175,7 @@ fn nobody_goes_on_beside_a_leader_that_it_supports() {
 /// A transaction that appends to one value makes a record of the whole value each time. What it
 /// changes must get to the followers all the same, and nobody else is to feel it.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_transaction_that_appends_often_ends_no_link() {
     for_seeds("a_transaction_that_appends_often_ends_no_link", 0..1, |seed| {
         let (mut world, slot) = three(seed);
@@ -199,6 +203,7 @@ fn a_transaction_that_appends_often_ends_no_link() {
 /// Of what a transaction copies its followers are sent the result. If that is more than a frame
 /// takes they get the slot again, and its client waits for it.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_transaction_that_writes_more_than_a_frame_takes_reaches_the_followers() {
     let name = "a_transaction_that_writes_more_than_a_frame_takes_reaches_the_followers";
     for_seeds(name, 0..1, |seed| {
@@ -228,6 +233,7 @@ fn a_transaction_that_writes_more_than_a_frame_takes_reaches_the_followers() {
 /// Changes of more than a frame without a transaction: a thousand short commands that append to one
 /// value of 600 kB. The peers read all the time.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_pipeline_that_appends_often_ends_no_link() {
     for_seeds("a_pipeline_that_appends_often_ends_no_link", 0..1, |seed| {
         let (mut world, slot) = three(seed);
