@@ -7,14 +7,17 @@ mod header;
 mod libraries;
 mod luau;
 mod machine;
+mod nesting;
 mod number;
 mod reply;
 mod run;
 mod shortest;
+#[cfg(test)]
+mod tests;
 
 pub use header::Header;
 pub use luau::MEMORY_BYTES_MAX;
-pub use machine::{Input, Machine, Script, TEXT_BYTES_MAX};
+pub use machine::{Input, Machine, STACK_BYTES, Script, TEXT_BYTES_MAX};
 pub use run::Host;
 pub use shortest::Shortest;
 

@@ -11,6 +11,12 @@ use crate::run::{Host, Run, STARVED};
 
 pub use crate::libraries::TEXT_BYTES_MAX;
 
+/// Bytes of stack that a thread needs to run any script, in any build profile.
+///
+/// Every recursion has a bound: Luau allows 200 nested native calls and 1000 levels of syntax,
+/// `nesting` limits chains of operators, and `DEPTH_MAX` limits values.
+pub const STACK_BYTES: usize = 8 << 20;
+
 /// Bytes of texts that are kept compiled. Beyond them all are forgotten, and compiled as they come.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 /// What each of them counts beside its text.

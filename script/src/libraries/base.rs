@@ -4,9 +4,10 @@ use std::ffi::CStr;
 
 use super::arguments::{Results, integer, require, result, text};
 use crate::luau::{Stack, Value};
+use crate::nesting;
 use crate::run::Run;
 
-/// Bytes of a script at most: the compiler is limited by nothing else.
+/// Bytes of a script at most: nothing else limits the compiler's time and memory.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// Pushes code as a function, or says what is wrong with it.
@@ -17,7 +18,9 @@ pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(),
     if code.starts_with(b"\xff\xfe") || code.starts_with(b"\xfe\xff") {
         return Err("the text is in UTF-16: save it as UTF-8".to_owned());
     }
-    stack.push_code(Some(name), code.strip_prefix(b"\xef\xbb\xbf").unwrap_or(code))
+    let code = code.strip_prefix(b"\xef\xbb\xbf").unwrap_or(code);
+    nesting::check(code)?;
+    stack.push_code(Some(name), code)
 }
 
 /// Sees an error that nobody catches, while its callers are still there.
