@@ -1,43 +1,47 @@
 //! `piccolo dev`: a cluster on this machine, of nodes as processes, to try things out.
+//!
+//! `startup` brings the cluster up, `supervisor` keeps the user informed and runs typed commands,
+//! and [`Cluster::stop`] takes it down.
 
+mod cargo;
 mod child;
+mod events;
+mod group;
+mod input;
+mod node;
+mod plan;
 mod ports;
+mod probe;
+mod startup;
+mod supervisor;
+mod text;
 
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use clap::Args;
 use log::LevelFilter;
 use piccolo_program::value::level;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use self::child::{Child, Plan};
-use self::ports::{Ports, check_free, local};
+use self::child::Child;
+use self::events::{Event, Events};
+use self::group::Group;
+use self::node::{Node, State};
+use self::plan::{Plan, Planner};
+use self::startup::Interruption;
+use self::supervisor::Supervisor;
 use super::deadline::Deadline;
 use super::error::CliError;
-use super::http;
-use super::nodes::Nodes;
-use crate::admin::health::ClusterReply;
 use crate::config::Pin;
-use crate::plural::counted;
+use crate::plural::names_and;
 
-/// Nodes at most: more say nothing that these do not, and each takes three ports.
+/// Nodes at most: more show nothing that these do not, and each takes four ports.
 const NODES_MAX: i64 = 32;
 
-/// How long all nodes together may take to become ready.
-const READY_PATIENCE: Duration = Duration::from_mins(1);
-
-/// How often a node is asked whether it is ready.
-const ASK_EVERY: Duration = Duration::from_millis(50);
-
-/// How often is said at most what is waited for.
-const SAY_EVERY: Duration = Duration::from_secs(1);
-
-/// How long is waited for the nodes after SIGTERM, before they are killed. Short: all stop at
-/// once, so that there is nobody to hand anything over to.
+/// How long the nodes get after SIGTERM, before they are killed. Short: all stop at once, so no
+/// node has a peer to hand its slots to.
 const STOP_PATIENCE: Duration = Duration::from_secs(3);
 
 /// As clap wants it.
@@ -72,304 +76,109 @@ pub struct DevFlags {
     pub log_level: LevelFilter,
 }
 
-/// What can happen while the cluster runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Event {
-    /// Somebody wants it to end.
-    Signal,
-    /// The node of this index closed its output, which is its end.
-    Ended {
-        index: usize,
-        /// Whether there was any output.
-        spoke: bool,
-    },
-}
-
-/// Why waiting ended.
-#[derive(Debug)]
-enum End {
-    /// By a signal.
-    Asked,
-    /// By itself.
-    Failed(CliError),
-}
-
-impl From<CliError> for End {
-    fn from(error: CliError) -> Self {
-        Self::Failed(error)
-    }
-}
-
-/// The nodes, and what happens to them. Whoever lets them run stops them too, after saying why
-/// they have to end: stopping takes its time.
+/// The processes of a cluster. Call [`Cluster::stop`] after reporting the outcome of
+/// [`Cluster::run`]: stopping takes time.
 #[derive(Debug)]
 pub struct Cluster {
-    flags: DevFlags,
-    ports: Vec<Ports>,
-    /// The nodes in the order of their ports, then cerializer, if it is there.
-    children: Vec<Child>,
-    sender: SyncSender<Event>,
-    events: Receiver<Event>,
+    planner: Planner,
+    events: Events,
+    group: Group,
+    /// In the order of their ports.
+    nodes: Vec<Node>,
+    /// cerializer, while it runs.
+    rest: Option<Child>,
 }
 
 impl Cluster {
-    /// One of which nothing runs yet. From now on, signals end [`Cluster::run`].
+    /// A cluster of which no node runs yet. From now on, signals end [`Cluster::run`].
     ///
     /// # Errors
     ///
-    /// If signals cannot be watched for.
+    /// If signals cannot be watched for, or this program's file cannot be found.
     pub fn of(flags: DevFlags) -> Result<Self, CliError> {
-        let (sender, events) = sync_channel(64);
-        watch_signals(sender.clone())?;
-        Ok(Self { flags, ports: Vec::new(), children: Vec::new(), sender, events })
+        let (planner, events) = (Planner::new(flags)?, Events::new()?);
+        Ok(Self { planner, events, group: Group::new(), nodes: Vec::new(), rest: None })
     }
 
-    /// Starts the nodes and stays until somebody ends it. Nodes may run yet when this returns.
+    /// Starts the nodes and supervises them until a signal arrives or no node is left. Nodes may
+    /// still run when this returns.
     ///
     /// # Errors
     ///
-    /// Before anything is started: a node's port that is taken. After that: a node that ended by
-    /// itself or did not become ready.
+    /// Before anything is started: a node's port is taken. During startup: a process exits or does
+    /// not become ready. Later: all nodes are gone, and at least one of them crashed.
     pub fn run(&mut self, out: &mut dyn Write) -> Result<(), CliError> {
-        match self.start().and_then(|()| self.stay(out)) {
-            Ok(()) | Err(End::Asked) => Ok(()),
-            Err(End::Failed(error)) => Err(error),
+        match startup::run(self, out) {
+            Ok(()) => {}
+            Err(Interruption::Signal) => return Ok(()),
+            Err(Interruption::Failed(error)) => return Err(error),
         }
+        input::watch(self.events.sender())?;
+        Supervisor::new(self, out).run()
     }
 
-    fn start(&mut self) -> Result<(), End> {
-        // The others would wait for one that has run before and is left out.
-        let has_run =
-            |index: &usize| child::directory(*index, &self.flags).is_some_and(|path| path.is_dir());
-        let nodes =
-            self.flags.nodes.max((0..NODES_MAX as usize).take_while(has_run).count() as u16);
-        self.ports = Ports::of_nodes(self.flags.base_port, nodes)?;
-        for ports in &self.ports {
-            ports.check_free()?;
-        }
-        for (index, own) in self.ports.clone().into_iter().enumerate() {
-            let seed = self.ports.first().filter(|_| index > 0).map(|first| first.peer());
-            self.add(Plan::node(index, own, seed, &self.flags)?)?;
-        }
-        Ok(())
-    }
-
-    fn add(&mut self, plan: Plan) -> Result<(), CliError> {
-        let (index, ended) = (self.children.len(), self.sender.clone());
-        let tell = move |spoke| ended.send(Event::Ended { index, spoke }).unwrap_or_default();
-        self.children.push(Child::start(plan, tell)?);
-        Ok(())
-    }
-
-    /// Where REST is to be.
-    fn rest(&self) -> Option<SocketAddr> {
-        Some(self.flags.rest_port).filter(|port| *port != 0).map(local)
-    }
-
-    fn stay(&mut self, out: &mut dyn Write) -> Result<(), End> {
-        say(out, &format!("Watch the cluster at http://{}/\n", self.ports[0].admin()))?;
-        say(out, &counted(self.ports.len(), "node starts", "nodes start"))?;
-        self.await_ready(0, out)?;
-        self.start_rest(out)?;
-        self.greet(out).map_err(CliError::Output)?;
-        self.await_end()
-    }
-
-    /// The nodes are of use without it.
-    fn start_rest(&mut self, out: &mut dyn Write) -> Result<(), End> {
-        let Some(listen) = self.rest() else { return Ok(()) };
-        if let Err(taken) = check_free(listen, "rest-port") {
-            return say(out, &format!("no REST: {taken}"));
-        }
-        let Some(plan) = Plan::cerializer(listen, &self.ports, self.flags.log_level)? else {
-            return say(out, "no REST: there is no program `cerializer` beside this one");
-        };
-        self.add(plan)?;
-        self.await_ready(self.ports.len(), out)
-    }
-
-    /// Waits until the children from `first` on are ready, and says now and then for what.
-    fn await_ready(&mut self, first: usize, out: &mut dyn Write) -> Result<(), End> {
-        let deadline = Deadline::after(READY_PATIENCE);
-        let (mut silence, mut said) = (Deadline::after(SAY_EVERY), String::new());
-        for index in first..self.children.len() {
-            while let Some(reason) = self.not_ready(index) {
-                if silence.left().is_none() && reason != said {
-                    say(out, &format!("  waiting for {}: {reason}", self.name(index)))?;
-                    (silence, said) = (Deadline::after(SAY_EVERY), reason.clone());
-                }
-                if deadline.left().is_none() {
-                    let node = self.name(index);
-                    let seconds = READY_PATIENCE.as_secs();
-                    return Err(CliError::NotReady { node, seconds, reason }.into());
-                }
-                self.next(Some(ASK_EVERY))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// What a node that is not ready waits for.
-    fn not_ready(&self, index: usize) -> Option<String> {
-        let address = self.children.get(index)?.health.to_string();
-        match http::exchange("GET", &address, "/readyz", http::PATIENCE) {
-            Ok(answer) if answer.status == 200 => {
-                (index + 1 == self.ports.len()).then(|| self.not_heard()).flatten()
-            }
-            Ok(answer) => Some(http::detail(&answer.body).unwrap_or_default()),
-            Err(CliError::Unreachable { reason, .. }) => Some(reason),
-            Err(error) => Some(error.to_string()),
-        }
-    }
-
-    /// What the first node has yet to hear of the others: `piccolo status` would tell of it.
-    fn not_heard(&self) -> Option<String> {
-        let first = Nodes::at(&self.ports[0].admin().to_string());
-        let cluster: ClusterReply = http::get(&first, "/v1/cluster", http::PATIENCE).ok()?;
-        let has_room = cluster.nodes.len() >= cluster.copies as usize;
-        let is_short = has_room && cluster.slots_short_of_copies > 0;
-        let is_behind = is_short || cluster.nodes.iter().any(|node| !node.ready);
-        is_behind.then(|| "copies are being counted".to_owned())
-    }
-
-    fn await_end(&mut self) -> Result<(), End> {
-        while self.nodes().iter_mut().any(Child::is_running) {
-            self.next(None)?;
-        }
-        Ok(())
-    }
-
-    /// Waits for an event, for `patience` at most.
-    fn next(&mut self, patience: Option<Duration>) -> Result<(), End> {
-        let event = match patience {
-            Some(patience) => self.events.recv_timeout(patience),
-            None => self.events.recv().map_err(RecvTimeoutError::from),
-        };
-        match event {
-            Err(RecvTimeoutError::Timeout) => Ok(()),
-            Ok(Event::Signal) | Err(RecvTimeoutError::Disconnected) => Err(End::Asked),
-            Ok(Event::Ended { index, spoke }) => {
-                match self.children.get_mut(index).map(Child::wait) {
-                    // It left, as it was asked to by `piccolo leave`.
-                    Some(Ok(())) | None => Ok(()),
-                    Some(Err(status)) => {
-                        Err(CliError::NodeEnded { node: self.name(index), status, spoke }.into())
-                    }
-                }
-            }
-        }
-    }
-
-    fn name(&self, index: usize) -> String {
-        self.children.get(index).map_or_else(String::new, |child| child.name.clone())
-    }
-
-    fn nodes(&mut self) -> &mut [Child] {
-        let count = self.children.len().min(self.ports.len());
-        &mut self.children[..count]
-    }
-
-    /// Says where the nodes are and what to try.
-    fn greet(&self, out: &mut dyn Write) -> std::io::Result<()> {
-        let ready = counted(self.ports.len(), "node is ready", "nodes are ready");
-        writeln!(out, "{ready}:\n")?;
-        for (child, ports) in self.children.iter().zip(&self.ports) {
-            writeln!(
-                out,
-                "  {}  clients {}  cluster clients {}  admin {}",
-                child.name,
-                ports.client(),
-                ports.cluster_client(),
-                ports.admin()
-            )?;
-        }
-        let (Some(first), Some(last)) = (self.ports.first(), self.ports.last()) else {
-            return Ok(());
-        };
-        let rest = self.children.get(self.ports.len()).map(|child| child.health);
-        let admin = first.admin();
-        writeln!(out, "\nTry, in another terminal:\n")?;
-        writeln!(out, "  redis-cli -p {} set greeting hello", first.client().port())?;
-        writeln!(out, "  redis-cli -p {} get greeting", last.client().port())?;
-        writeln!(out, "  redis-cli -c -p {} get greeting", first.cluster_client().port())?;
-        if let Some(rest) = rest {
-            writeln!(out, "  curl http://{rest}/v1/kv/greeting")?;
-        }
-        // As this one was called: it need not be on the PATH.
-        let piccolo = std::env::args().next().unwrap_or_else(|| "piccolo".to_owned());
-        for command in ["status", "top", "ring", "locate greeting"] {
-            writeln!(out, "  {piccolo} {command} --admin {admin}")?;
-        }
-        writeln!(
-            out,
-            "\nMemory has no limit here. To make a cache that evicts, tell each node:\n"
-        )?;
-        let cache = "config set maxmemory 100mb maxmemory-policy allkeys-lru";
-        for ports in &self.ports {
-            writeln!(out, "  redis-cli -p {} {cache}", ports.client().port())?;
-        }
-        if let Some(path) = &self.flags.data_dir {
-            writeln!(
-                out,
-                "\nKeys are kept in {}; every node with a folder there is started.",
-                path.display()
-            )?;
-        }
-        writeln!(out, "\nCtrl-C ends it.")?;
-        out.flush()
-    }
-
-    /// Asks every node to stop and waits for it; kills them after a while or a second signal.
+    /// Sends every child SIGTERM and waits for it; kills them after a while or a second signal.
     pub fn stop(mut self, out: &mut dyn Write) {
-        // Each would warn that the others go, and the keys with them.
-        self.children.iter().for_each(Child::hush);
-        let mut running: Vec<usize> = Vec::new();
-        for (index, child) in self.children.iter_mut().enumerate() {
+        let external = self.names(|node| matches!(node.state, State::External));
+        let nodes = self.nodes.iter_mut().filter_map(Node::child_mut);
+        let mut children: Vec<&mut Child> = nodes.chain(&mut self.rest).collect();
+        // Each node would warn that the others stop, and that the keys are lost.
+        for child in &children {
+            child.hush();
+        }
+        let mut running = Vec::new();
+        for child in &mut children {
             if child.is_running() {
                 child.terminate();
-                running.push(index);
+                running.push(child.pid());
             }
         }
+        // A terminal that has gone must not keep the nodes alive, so errors are ignored.
         if !running.is_empty() {
-            // A terminal that has gone must not keep the nodes alive.
             writeln!(out, "processes to stop: {} (Ctrl-C again kills them)", running.len())
                 .unwrap_or_default();
         }
+        if !external.is_empty() {
+            let nodes = names_and(&external, "keeps", "keep");
+            writeln!(out, "{nodes} running: dev stops only what it started").unwrap_or_default();
+        }
         let deadline = Deadline::after(STOP_PATIENCE);
         while !running.is_empty() {
-            let Some(left) = deadline.left() else { break };
-            match self.events.recv_timeout(left) {
-                Ok(Event::Ended { index: ended, .. }) => running.retain(|&index| index != ended),
-                Ok(Event::Signal) | Err(_) => break,
+            match deadline.left().and_then(|left| self.events.next(left)) {
+                Some(Event::Exited { pid, .. }) => running.retain(|&other| other != pid),
+                Some(Event::Line(_)) => {}
+                Some(Event::Signal) | None => break,
             }
         }
-        for child in &mut self.children {
+        for child in children {
             child.kill();
             child.wait().unwrap_or_default();
         }
     }
-}
 
-fn say(out: &mut dyn Write, line: &str) -> Result<(), End> {
-    Ok(writeln!(out, "{line}").and_then(|()| out.flush()).map_err(CliError::Output)?)
-}
-
-/// Makes what ends a program of the terminal an event, read from a pipe in a thread of its own.
-fn watch_signals(events: SyncSender<Event>) -> Result<(), CliError> {
-    let failed = |error| CliError::System { what: "watch for signals", error };
-    let (mut read, write) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
-    for signal in [SIGHUP, SIGINT, SIGTERM] {
-        let write = write.try_clone().map_err(failed)?;
-        signal_hook::low_level::pipe::register(signal, write).map_err(failed)?;
+    fn spawn(&self, plan: Plan) -> Result<Child, CliError> {
+        Child::start(plan, &self.group, self.events.sender())
     }
-    let forward = move || {
-        let mut byte = [0];
-        while std::io::Read::read_exact(&mut read, &mut byte).is_ok() {
-            if events.send(Event::Signal).is_err() {
-                break;
-            }
-        }
-    };
-    std::thread::Builder::new().name("signals".into()).spawn(forward).map_err(failed)?;
-    Ok(())
+
+    /// Names of the nodes for which `holds` is true.
+    fn names(&self, holds: impl Fn(&Node) -> bool) -> Vec<String> {
+        self.nodes.iter().filter(|node| holds(node)).map(Node::name).collect()
+    }
+
+    /// Admin addresses of the nodes that are up.
+    fn admins(&self) -> Vec<SocketAddr> {
+        self.nodes.iter().filter(|node| node.is_up()).map(|node| node.ports.admin()).collect()
+    }
+
+    /// Peer addresses through which the node of that index joins: those of all other nodes, since
+    /// a printed command may be pasted when any of them is down.
+    fn seeds(&self, index: usize) -> Vec<SocketAddr> {
+        let others = self.nodes.iter().filter(|node| node.index != index);
+        others.map(|node| node.ports.peer()).collect()
+    }
+
+    /// The index of the node whose process has that id.
+    fn index_of(&self, pid: u32) -> Option<usize> {
+        self.nodes.iter().position(|node| node.pid() == Some(pid))
+    }
 }

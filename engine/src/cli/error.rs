@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use piccolo_schema::ids::Slot;
 
@@ -163,7 +163,7 @@ pub enum CliError {
         /// The highest port that would be needed.
         last: u32,
     },
-    /// A node of `dev` ended by itself.
+    /// A process of `dev` exited during startup.
     #[error("{node} ended by itself ({status}){}", last_words(*.spoke))]
     NodeEnded {
         /// Its name.
@@ -172,6 +172,12 @@ pub enum CliError {
         status: String,
         /// Whether it said anything before, which was shown then.
         spoke: bool,
+    },
+    /// All nodes of `dev` have exited, and at least one of them crashed.
+    #[error("no node is left: {}", fate_of_keys(data_dir.as_deref()))]
+    NoNodeLeft {
+        /// Where the nodes kept their keys, if on disk.
+        data_dir: Option<PathBuf>,
     },
     /// A node of `dev` did not become ready.
     #[error("{node} is not ready after {seconds} seconds: {reason}")]
@@ -206,6 +212,13 @@ fn holder(flag: &str) -> &'static str {
 
 fn last_words(spoke: bool) -> &'static str {
     if spoke { ": its last words are above" } else { "" }
+}
+
+fn fate_of_keys(data_dir: Option<&Path>) -> String {
+    match data_dir {
+        Some(path) => format!("run the same command again to load the keys in {}", path.display()),
+        None => "the keys are lost (--data-dir keeps them on disk)".to_owned(),
+    }
 }
 
 impl CliError {

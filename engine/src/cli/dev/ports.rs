@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 use crate::cli::error::CliError;
 
-/// From the first port of a node to that of the next: room for more doors, and easy to read.
+/// From the first port of a node to that of the next: room for more listeners, and easy to read.
 const STEP: u16 = 10;
 
 /// Four ports in a row on loopback: for clients, peers, admin and cluster clients.
@@ -22,6 +22,11 @@ impl Ports {
             return Err(CliError::PortsEnd { base_port, nodes, last });
         }
         Ok((0..nodes).map(|node| Self { first: base_port + node * STEP }).collect())
+    }
+
+    /// Those of the node of that index.
+    pub(super) fn of_node(base_port: u16, index: usize) -> Result<Self, CliError> {
+        Ok(Self::of_nodes(base_port, index as u16 + 1)?[index])
     }
 
     pub(super) fn client(self) -> SocketAddr {

@@ -1,0 +1,63 @@
+//! What `piccolo dev` waits for: signals, exits of its children and typed lines, in one queue.
+
+use std::io::Read;
+use std::os::unix::net::UnixStream;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use crate::cli::error::CliError;
+
+/// Events that wait at most; a thread with one more blocks.
+const EVENTS_MAX: usize = 64;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Event {
+    /// SIGINT, SIGTERM or SIGHUP.
+    Signal,
+    /// A child closed its output, which it does only by exiting.
+    Exited {
+        pid: u32,
+        /// Whether there was any output.
+        spoke: bool,
+    },
+    /// A line of standard input.
+    Line(String),
+}
+
+#[derive(Debug)]
+pub(super) struct Events {
+    sender: SyncSender<Event>,
+    receiver: Receiver<Event>,
+}
+
+impl Events {
+    /// From now on, the signals that terminate a program are events.
+    pub(super) fn new() -> Result<Self, CliError> {
+        let (sender, receiver) = sync_channel(EVENTS_MAX);
+        watch_signals(sender.clone())
+            .map_err(|error| CliError::System { what: "watch for signals", error })?;
+        Ok(Self { sender, receiver })
+    }
+
+    pub(super) fn sender(&self) -> SyncSender<Event> {
+        self.sender.clone()
+    }
+
+    /// The next event, if one arrives within `timeout`.
+    pub(super) fn next(&self, timeout: Duration) -> Option<Event> {
+        self.receiver.recv_timeout(timeout).ok()
+    }
+}
+
+fn watch_signals(events: SyncSender<Event>) -> std::io::Result<()> {
+    let (mut read, write) = UnixStream::pair()?;
+    for signal in [SIGHUP, SIGINT, SIGTERM] {
+        signal_hook::low_level::pipe::register(signal, write.try_clone()?)?;
+    }
+    let forward = move || {
+        while read.read_exact(&mut [0]).is_ok() && events.send(Event::Signal).is_ok() {}
+    };
+    std::thread::Builder::new().name("signals".into()).spawn(forward).map(drop)
+}

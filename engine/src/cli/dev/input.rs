@@ -1,0 +1,151 @@
+//! Commands typed into the terminal of `piccolo dev`, or piped into it.
+
+use std::io::{BufRead, BufReader, IsTerminal, Read};
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use super::events::Event;
+use super::plan::CERIALIZER;
+use crate::cli::deadline::pause;
+use crate::cli::error::CliError;
+
+/// Bytes of a line at most; longer ones are broken.
+const LINE_BYTES_MAX: u64 = 4096;
+
+/// How often a terminal is checked for a line.
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Command {
+    Kill(Target),
+    Stop(Target),
+    Restart(Target),
+    Add,
+    Help,
+    Quit,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    /// By index, from 0.
+    Node(usize),
+    Rest,
+}
+
+impl Command {
+    /// `None` for a blank line. The error is a line for the user.
+    pub(super) fn parse(line: &str) -> Result<Option<Self>, String> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let Some((&verb, rest)) = words.split_first() else { return Ok(None) };
+        let target = || {
+            let target = if let [word] = rest { Target::parse(word) } else { None };
+            target.ok_or_else(|| format!("`{verb}` takes a node's number or `rest`: `{verb} 2`"))
+        };
+        Ok(Some(match (verb, rest) {
+            ("kill", _) => Self::Kill(target()?),
+            ("stop", _) => Self::Stop(target()?),
+            ("restart" | "start", _) => Self::Restart(target()?),
+            ("add", []) => Self::Add,
+            ("help" | "?", _) => Self::Help,
+            ("quit" | "exit", []) => Self::Quit,
+            _ => {
+                let line = line.trim();
+                return Err(format!(
+                    "unknown command {line:?}: type `help`; shell commands go into another terminal"
+                ));
+            }
+        }))
+    }
+}
+
+impl Target {
+    fn parse(word: &str) -> Option<Self> {
+        if word == "rest" || word == CERIALIZER {
+            return Some(Self::Rest);
+        }
+        let number: usize = word.strip_prefix("node-").unwrap_or(word).parse().ok()?;
+        number.checked_sub(1).map(Self::Node)
+    }
+}
+
+/// Makes each line of standard input an event, until the input ends or fails.
+pub(super) fn watch(events: SyncSender<Event>) -> Result<(), CliError> {
+    let forward = move || {
+        let stdin = std::io::stdin();
+        let input: Box<dyn Read> =
+            if stdin.is_terminal() { Box::new(Terminal) } else { Box::new(stdin) };
+        let mut input = BufReader::new(input);
+        loop {
+            let mut line = Vec::new();
+            let read = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
+            let line = Event::Line(String::from_utf8_lossy(&line).into_owned());
+            if matches!(read, Ok(0) | Err(_)) || events.send(line).is_err() {
+                break;
+            }
+        }
+    };
+    let thread = std::thread::Builder::new().name("input".into()).spawn(forward);
+    thread.map(drop).map_err(|error| CliError::System { what: "read commands", error })
+}
+
+/// Standard input as a terminal. A background job that reads it is stopped by SIGTTIN, and so is
+/// one that was blocked in a read at Ctrl-Z and `bg`. So this reads only in the foreground, and
+/// only when a line is waiting.
+struct Terminal;
+
+impl Read for Terminal {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let stdin = std::io::stdin();
+        loop {
+            if rustix::io::ioctl_fionread(&stdin)? > 0
+                && may_read_terminal(&std::fs::read_to_string("/proc/self/stat")?)
+            {
+                // Ctrl-D gives 0 bytes, and the terminal stays usable.
+                let read = rustix::io::read(&stdin, &mut *buffer)?;
+                if read > 0 {
+                    return Ok(read);
+                }
+            }
+            pause(POLL_EVERY);
+        }
+    }
+}
+
+/// Whether the process with this `/proc/PID/stat` is in the foreground, or has no controlling
+/// terminal (source: `pgrp` and `tpgid` in proc_pid_stat(5)).
+fn may_read_terminal(stat: &str) -> bool {
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
+    matches!(fields[..], [_, _, group, _, _, foreground, ..] if [group, "-1"].contains(&foreground))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_named_by_number_or_name() {
+        for (line, command) in [
+            ("kill 2\n", Command::Kill(Target::Node(1))),
+            ("  stop node-1\r\n", Command::Stop(Target::Node(0))),
+            ("restart rest", Command::Restart(Target::Rest)),
+            ("add", Command::Add),
+        ] {
+            assert_eq!(Command::parse(line), Ok(Some(command)));
+        }
+        assert_eq!(Command::parse(" \n"), Ok(None));
+    }
+
+    #[test]
+    fn a_wrong_line_is_no_command() {
+        for line in ["kill", "kill 0", "kill -9 2", "kill 1 2", "stop all", "add 2", "GET k"] {
+            assert!(Command::parse(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_background_job_does_not_read_the_terminal() {
+        let stat = |foreground| format!("70 (pic) colo) S 60 70 60 34816 {foreground} 4194304");
+        assert_eq!([70, -1, 60].map(|group| may_read_terminal(&stat(group))), [true, true, false]);
+    }
+}

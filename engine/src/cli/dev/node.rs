@@ -1,0 +1,47 @@
+//! A node of `piccolo dev`, which keeps its name and ports across restarts.
+
+use super::child::Child;
+use super::ports::Ports;
+
+#[derive(Debug)]
+pub(super) struct Node {
+    /// From 0; names count from 1.
+    pub(super) index: usize,
+    pub(super) ports: Ports,
+    pub(super) state: State,
+}
+
+#[derive(Debug)]
+pub(super) enum State {
+    /// It runs as a child of `dev`.
+    Child(Child),
+    /// It runs, started by a `piccolo serve` command that the user pasted elsewhere.
+    External,
+    Down {
+        /// Whether it is known to have exited with code 0.
+        is_clean: bool,
+    },
+}
+
+impl Node {
+    pub(super) fn name(&self) -> String {
+        name(self.index)
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        !matches!(self.state, State::Down { .. })
+    }
+
+    pub(super) fn pid(&self) -> Option<u32> {
+        if let State::Child(child) = &self.state { Some(child.pid()) } else { None }
+    }
+
+    pub(super) fn child_mut(&mut self) -> Option<&mut Child> {
+        if let State::Child(child) = &mut self.state { Some(child) } else { None }
+    }
+}
+
+/// The name of the node of that index.
+pub(super) fn name(index: usize) -> String {
+    format!("node-{}", index + 1)
+}

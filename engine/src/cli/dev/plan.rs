@@ -1,0 +1,131 @@
+//! The command lines that `piccolo dev` runs, and those that it prints for the user to paste.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use super::ports::{Ports, local};
+use super::{DevFlags, node};
+use crate::cli::error::CliError;
+use crate::shell::quoted;
+
+/// The program that serves REST.
+pub(super) const CERIALIZER: &str = "cerializer";
+
+/// A process to start.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The prefix of its output.
+    pub(super) name: String,
+    pub(super) program: PathBuf,
+    pub(super) arguments: Vec<OsString>,
+}
+
+#[derive(Debug)]
+pub(super) struct Planner {
+    pub(super) flags: DevFlags,
+    /// This program. Looked up once: the kernel no longer names a file that a build has replaced.
+    pub(super) program: PathBuf,
+    /// This program as a word for a shell in any directory.
+    pub(super) piccolo: String,
+}
+
+impl Planner {
+    pub(super) fn new(flags: DevFlags) -> Result<Self, CliError> {
+        let program = std::env::current_exe()
+            .map_err(|error| CliError::System { what: "find this program", error })?;
+        let piccolo = shell_word(&program);
+        Ok(Self { flags, program, piccolo })
+    }
+
+    /// The node of that index. Without `seeds` it creates the cluster.
+    pub(super) fn node(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Plan {
+        let mut arguments = self.serve(index, ports, seeds);
+        let more = [
+            format!("--cluster-client={}", ports.cluster_client()),
+            format!("--log-level={}", self.flags.log_level),
+            // A demo has no clients that rebalancing would have to spare.
+            "--move-steps-per-second=0".to_owned(),
+            "--move-slots-max=1024".to_owned(),
+        ];
+        arguments.extend(more.map(OsString::from));
+        Plan { name: node::name(index), program: self.program.clone(), arguments }
+    }
+
+    /// A line that starts the same node from a shell, with the defaults for logs and rebalancing.
+    pub(super) fn node_line(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> String {
+        let arguments = self.serve(index, ports, seeds);
+        let words: Vec<_> = arguments.iter().map(|word| quoted(&word.to_string_lossy())).collect();
+        format!("{} {}", self.piccolo, words.join(" "))
+    }
+
+    fn serve(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {
+        let mut arguments = vec![OsString::from("serve")];
+        let mut set = |flag: &str, value: String| arguments.extend([flag.into(), value.into()]);
+        set("--name", node::name(index));
+        set("--client", ports.client().to_string());
+        set("--peer", ports.peer().to_string());
+        set("--admin", ports.admin().to_string());
+        set("--shards", self.flags.shards.to_string());
+        set("--pin", self.flags.pin.to_string());
+        if seeds.is_empty() {
+            arguments.push("--create".into());
+        } else {
+            set("--join", with_commas(seeds.iter().copied()));
+        }
+        if let Some(path) = self.directory(index) {
+            let path = std::path::absolute(&path).unwrap_or(path);
+            arguments.extend(["--data-dir".into(), path.into()]);
+        }
+        arguments
+    }
+
+    /// The data directory of the node of that index. One that a single node has used stays the
+    /// first node's.
+    pub(super) fn directory(&self, index: usize) -> Option<PathBuf> {
+        let all = self.flags.data_dir.as_ref()?;
+        let is_own = index == 0 && all.join("node").is_file();
+        Some(if is_own { all.clone() } else { all.join(node::name(index)) })
+    }
+
+    /// Where REST listens, unless it is turned off.
+    pub(super) fn rest(&self) -> Option<SocketAddr> {
+        Some(self.flags.rest_port).filter(|port| *port != 0).map(local)
+    }
+
+    /// REST in front of these nodes; the error says how to get the program.
+    pub(super) fn cerializer(
+        &self,
+        listen: SocketAddr,
+        nodes: &[node::Node],
+    ) -> Result<Plan, String> {
+        let program = self.program.with_file_name(CERIALIZER);
+        if !program.is_file() {
+            return Err(format!(
+                "there is no program `cerializer` beside this one ({}): install it as you \
+                 installed piccolo; in a clone, `cargo build --release` builds both",
+                self.program.display()
+            ));
+        }
+        let arguments = [
+            format!("--listen={listen}"),
+            format!("--nodes={}", with_commas(nodes.iter().map(|node| node.ports.client()))),
+            format!("--log-level={}", self.flags.log_level),
+        ];
+        let arguments = arguments.map(OsString::from).to_vec();
+        Ok(Plan { name: CERIALIZER.to_owned(), program, arguments })
+    }
+}
+
+fn with_commas(addresses: impl Iterator<Item = SocketAddr>) -> String {
+    addresses.map(|address| address.to_string()).collect::<Vec<_>>().join(",")
+}
+
+/// `piccolo` if the PATH leads to this very program, else its path.
+fn shell_word(program: &Path) -> String {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut candidates = std::env::split_paths(&path).map(|folder| folder.join("piccolo"));
+    let found = candidates.find(|file| file.is_file()).filter(|file| file.is_absolute());
+    let is_on_path = found.and_then(|file| file.canonicalize().ok()).is_some_and(|f| f == program);
+    if is_on_path { "piccolo".to_owned() } else { quoted(&program.to_string_lossy()) }
+}

@@ -1,0 +1,67 @@
+//! What `piccolo dev` asks its nodes, over their admin ports.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use piccolo_schema::ids::Slot;
+use serde::de::DeserializeOwned;
+
+use crate::admin::health::ClusterReply;
+use crate::admin::status::{MemberStatus, Status};
+use crate::cli::error::CliError;
+use crate::cli::http;
+use crate::cli::nodes::Nodes;
+
+/// Short, since Ctrl-C waits meanwhile. Every question is asked again.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+fn get<T: DeserializeOwned>(admin: SocketAddr, path: &str) -> Option<T> {
+    http::get(&Nodes::at(&admin.to_string()), path, TIMEOUT).ok()
+}
+
+/// What a node or cerializer waits for, if it is not ready.
+pub(super) fn not_ready(address: SocketAddr) -> Option<String> {
+    match http::exchange("GET", &address.to_string(), "/readyz", TIMEOUT) {
+        Ok(answer) if answer.status == 200 => None,
+        Ok(answer) => Some(http::detail(&answer.body).unwrap_or_default()),
+        Err(CliError::Unreachable { reason, .. }) => Some(reason),
+        Err(error) => Some(error.to_string()),
+    }
+}
+
+/// Whether this node has yet to hear that all nodes are ready and all slots fully replicated.
+pub(super) fn is_behind(admin: SocketAddr) -> bool {
+    get::<ClusterReply>(admin, "/v1/cluster").is_none_or(|cluster| {
+        let has_room = cluster.nodes.len() >= cluster.copies as usize;
+        let is_short = has_room && cluster.slots_short_of_copies > 0;
+        is_short || cluster.nodes.iter().any(|node| !node.ready)
+    })
+}
+
+/// The members according to the first of these nodes that answers.
+pub(super) fn members(admins: &[SocketAddr]) -> Option<Vec<MemberStatus>> {
+    admins.iter().find_map(|admin| get(*admin, "/v1/cluster/members"))
+}
+
+/// Whether a node of that name answers there.
+pub(super) fn answers_as(admin: SocketAddr, name: &str) -> bool {
+    get::<Status>(admin, "/v1/node").is_some_and(|status| status.name == name)
+}
+
+/// Whether the port is closed. A node that is only slow has not exited.
+pub(super) fn has_exited(admin: SocketAddr) -> bool {
+    let answer = http::exchange("GET", &admin.to_string(), "/livez", TIMEOUT);
+    matches!(answer, Err(CliError::Unreachable { closed: true, .. }))
+}
+
+/// Whether these nodes together lead every slot with a quorum, and each of them knows it. Each
+/// node counts for itself only: for some seconds it still repeats what a crashed node last said.
+pub(super) fn serve_all_slots(admins: &[SocketAddr]) -> bool {
+    let all = u32::from(Slot::COUNT);
+    let led = admins.iter().map(|admin| {
+        let cluster: ClusterReply = get(*admin, "/v1/cluster")?;
+        let own = cluster.nodes.iter().find(|node| node.name == cluster.seen_by)?;
+        (cluster.slots_served() == all).then_some(own.slots_led)
+    });
+    led.sum::<Option<u32>>() == Some(all)
+}

@@ -1,0 +1,185 @@
+//! From the port checks to the greeting. A process that exits before the greeting is an error.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::cargo::Build;
+use super::child::Child;
+use super::events::Event;
+use super::node::{self, Node, State};
+use super::plan::CERIALIZER;
+use super::ports::{Ports, check_free};
+use super::{Cluster, NODES_MAX, probe, text};
+use crate::cli::deadline::Deadline;
+use crate::cli::error::CliError;
+use crate::plural::counted;
+
+/// How long a process may stay not ready for one and the same reason.
+const READY_PATIENCE: Duration = Duration::from_mins(1);
+
+/// How often a process is checked on.
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+/// Least time between two lines about what is waited for.
+const SAY_EVERY: Duration = Duration::from_secs(1);
+
+/// Why startup did not finish.
+#[derive(Debug)]
+pub(super) enum Interruption {
+    Signal,
+    Failed(CliError),
+}
+
+impl From<CliError> for Interruption {
+    fn from(error: CliError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+pub(super) fn run(cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Interruption> {
+    Startup { cluster, out, quiet: Deadline::after(SAY_EVERY) }.run()
+}
+
+struct Startup<'a> {
+    cluster: &'a mut Cluster,
+    out: &'a mut dyn Write,
+    /// Until when nothing is said about waiting.
+    quiet: Deadline,
+}
+
+impl Startup<'_> {
+    fn run(&mut self) -> Result<(), Interruption> {
+        let ports = self.free_ports()?;
+        let rest = self.cluster.planner.rest();
+        let is_rest_free = rest.is_some_and(|listen| check_free(listen, "rest-port").is_ok());
+        let build_failure = if is_rest_free { self.build_cerializer()? } else { None };
+        self.start_nodes(&ports)?;
+        if let Some(listen) = rest {
+            // The nodes are of use without REST.
+            let failure = if build_failure.is_some() { build_failure } else { self.rest(listen)? };
+            if let Some(failure) = failure {
+                self.say(&format!("no REST: {failure}"))?;
+            }
+        }
+        self.say(&text::greeting(self.cluster))
+    }
+
+    fn free_ports(&self) -> Result<Vec<Ports>, CliError> {
+        let planner = &self.cluster.planner;
+        // The other nodes would wait for one that has a data directory and is left out.
+        let has_run = |index: &usize| planner.directory(*index).is_some_and(|path| path.is_dir());
+        let known = (0..NODES_MAX as usize).take_while(has_run).count() as u16;
+        let ports = Ports::of_nodes(planner.flags.base_port, planner.flags.nodes.max(known))?;
+        ports.iter().try_for_each(|ports| ports.check_free())?;
+        Ok(ports)
+    }
+
+    /// Under `cargo run`, builds cerializer or brings it up to date. Returns why that failed.
+    fn build_cerializer(&mut self) -> Result<Option<String>, Interruption> {
+        let Some(build) = Build::detect(&self.cluster.planner.program) else { return Ok(None) };
+        self.say("Building cerializer, which serves REST (--rest-port 0 skips this)")?;
+        let failure = |why: String| {
+            let line = build.line();
+            Ok(Some(format!("cerializer was not built ({why}): fix `{line}`, then `restart rest`")))
+        };
+        let mut cargo = match self.cluster.group.spawn(&mut build.command()) {
+            Ok(cargo) => cargo,
+            Err(error) => return failure(format!("cannot run cargo: {error}")),
+        };
+        loop {
+            match cargo.try_wait() {
+                Ok(Some(status)) if status.success() => return Ok(None),
+                Ok(Some(status)) => return failure(status.to_string()),
+                Err(error) => return failure(error.to_string()),
+                Ok(None) => {}
+            }
+            if let Err(interruption) = self.pause() {
+                // Its compilers are killed with the process group.
+                drop(cargo.kill().and_then(|()| cargo.wait()));
+                return Err(interruption);
+            }
+        }
+    }
+
+    fn start_nodes(&mut self, all: &[Ports]) -> Result<(), Interruption> {
+        let first = all[0];
+        for (index, &ports) in all.iter().enumerate() {
+            let seeds = if index == 0 { &[][..] } else { &[first.peer()] };
+            let child = self.cluster.spawn(self.cluster.planner.node(index, ports, seeds))?;
+            self.cluster.nodes.push(Node { index, ports, state: State::Child(child) });
+        }
+        self.say(&format!("Watch the cluster at http://{}/\n", first.admin()))?;
+        self.say(&counted(all.len(), "node starts", "nodes start"))?;
+        self.quiet = Deadline::after(SAY_EVERY);
+        for (index, ports) in all.iter().enumerate() {
+            // Otherwise `piccolo status` would contradict the greeting.
+            let is_behind = || index + 1 == all.len() && probe::is_behind(first.admin());
+            self.wait_for(&node::name(index), || {
+                probe::not_ready(ports.admin())
+                    .or_else(|| is_behind().then(|| "replicas are being counted".to_owned()))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Starts cerializer and waits for it. Returns why it cannot be started.
+    fn rest(&mut self, listen: SocketAddr) -> Result<Option<String>, Interruption> {
+        let plan = check_free(listen, "rest-port")
+            .map_err(|taken| taken.to_string())
+            .and_then(|()| self.cluster.planner.cerializer(listen, &self.cluster.nodes));
+        match plan {
+            Ok(plan) => self.cluster.rest = Some(self.cluster.spawn(plan)?),
+            Err(failure) => return Ok(Some(failure)),
+        }
+        self.quiet = Deadline::after(SAY_EVERY);
+        self.wait_for(CERIALIZER, || probe::not_ready(listen))?;
+        Ok(None)
+    }
+
+    /// Waits until `not_ready` gives no reason, and shows the reason now and then. Progress changes
+    /// the reason, so a slow machine or a long WAL is no error.
+    fn wait_for(
+        &mut self,
+        name: &str,
+        not_ready: impl Fn() -> Option<String>,
+    ) -> Result<(), Interruption> {
+        let mut deadline = Deadline::after(READY_PATIENCE);
+        let mut said = None;
+        while let Some(reason) = not_ready() {
+            if self.quiet.left().is_none() && said.as_ref() != Some(&reason) {
+                self.say(&format!("  waiting for {name}: {reason}"))?;
+                self.quiet = Deadline::after(SAY_EVERY);
+                (said, deadline) = (Some(reason), Deadline::after(READY_PATIENCE));
+            } else if deadline.left().is_none() {
+                let (node, seconds) = (name.to_owned(), READY_PATIENCE.as_secs());
+                return Err(CliError::NotReady { node, seconds, reason }.into());
+            }
+            self.pause()?;
+        }
+        Ok(())
+    }
+
+    /// Waits a moment, unless a signal arrives or a child exits.
+    fn pause(&mut self) -> Result<(), Interruption> {
+        let cluster = &mut *self.cluster;
+        match cluster.events.next(POLL_EVERY) {
+            None | Some(Event::Line(_)) => Ok(()),
+            Some(Event::Signal) => Err(Interruption::Signal),
+            Some(Event::Exited { pid, spoke }) => {
+                let (node, child) = match cluster.index_of(pid) {
+                    Some(index) => (node::name(index), cluster.nodes[index].child_mut()),
+                    None => (CERIALIZER.to_owned(), cluster.rest.as_mut()),
+                };
+                let status = child.map(Child::wait).and_then(Result::err);
+                let status = status.unwrap_or_else(|| "exit status: 0".to_owned());
+                Err(CliError::NodeEnded { node, status, spoke }.into())
+            }
+        }
+    }
+
+    fn say(&mut self, line: &str) -> Result<(), Interruption> {
+        let written = writeln!(self.out, "{line}").and_then(|()| self.out.flush());
+        Ok(written.map_err(CliError::Output)?)
+    }
+}

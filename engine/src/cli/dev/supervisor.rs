@@ -1,0 +1,351 @@
+//! After the greeting: reports exits, failovers and joins, and runs typed commands.
+//!
+//! Nothing is restarted automatically: the user is meant to see the cluster without the node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use piccolo_schema::ids::Slot;
+
+use super::child::Child;
+use super::events::Event;
+use super::input::{Command, Target};
+use super::node::{self, Node, State};
+use super::plan::CERIALIZER;
+use super::ports::{Ports, check_free};
+use super::{Cluster, NODES_MAX, probe, text};
+use crate::admin::status::{MemberState, MemberStatus};
+use crate::cli::deadline::Deadline;
+use crate::cli::error::CliError;
+use crate::plural::in_a_row;
+
+/// How often the nodes are asked during a failover or a join.
+const POLL_BUSY: Duration = Duration::from_millis(100);
+
+/// How often they are asked otherwise, to notice nodes that were started outside `dev`.
+const POLL_IDLE: Duration = Duration::from_secs(1);
+
+/// After how long the user is told that a failover or a join is still not complete.
+const OVERDUE_AFTER: Duration = Duration::from_secs(10);
+
+pub(super) struct Supervisor<'a> {
+    cluster: &'a mut Cluster,
+    out: &'a mut dyn Write,
+    /// The node whose web page was named last.
+    page: usize,
+    /// Processes that were signalled and have not exited yet.
+    stopping: BTreeSet<Target>,
+    /// Those of them that are started again when they exit.
+    restarting: BTreeSet<Target>,
+    /// Processes that are not ready yet.
+    starting: BTreeMap<Target, Wait>,
+    outage: Option<Outage>,
+}
+
+/// The time from the exit of a node until all slots are served.
+struct Outage {
+    /// The node that exited last, unless it handed its slots over.
+    crashed: Option<usize>,
+    wait: Wait,
+}
+
+struct Wait {
+    since: Instant,
+    is_reported: bool,
+}
+
+impl Wait {
+    #[expect(clippy::disallowed_methods, reason = "the user waits in real time; no node runs this")]
+    fn begin() -> Self {
+        Self { since: Instant::now(), is_reported: false }
+    }
+
+    /// True once, when the wait has become long.
+    fn becomes_overdue(&mut self) -> bool {
+        let is_news = !self.is_reported && self.since.elapsed() > OVERDUE_AFTER;
+        self.is_reported |= is_news;
+        is_news
+    }
+}
+
+impl<'a> Supervisor<'a> {
+    pub(super) fn new(cluster: &'a mut Cluster, out: &'a mut dyn Write) -> Self {
+        let (stopping, restarting) = (BTreeSet::new(), BTreeSet::new());
+        let starting = BTreeMap::new();
+        Self { cluster, out, page: 0, stopping, restarting, starting, outage: None }
+    }
+
+    /// Returns at a signal, at `quit`, or when no node is left.
+    pub(super) fn run(mut self) -> Result<(), CliError> {
+        let mut next_poll = Deadline::after(POLL_IDLE);
+        while self.cluster.nodes.iter().any(Node::is_up) {
+            match next_poll.left().and_then(|left| self.cluster.events.next(left)) {
+                Some(Event::Signal) => return Ok(()),
+                Some(Event::Exited { pid, .. }) => self.child_exited(pid),
+                Some(Event::Line(line)) => match Command::parse(&line) {
+                    Ok(Some(Command::Quit)) => return Ok(()),
+                    Ok(Some(command)) => self.execute(command),
+                    Ok(None) => {}
+                    Err(wrong) => self.say(&wrong),
+                },
+                None => {
+                    self.poll();
+                    next_poll = Deadline::after(POLL_IDLE);
+                }
+            }
+            let is_busy = self.outage.is_some() || !self.starting.is_empty();
+            if is_busy && next_poll.left() > Some(POLL_BUSY) {
+                next_poll = Deadline::after(POLL_BUSY);
+            }
+        }
+        let is_clean = |node: &Node| matches!(node.state, State::Down { is_clean: true });
+        if self.cluster.nodes.iter().all(is_clean) {
+            return Ok(());
+        }
+        Err(CliError::NoNodeLeft { data_dir: self.cluster.planner.flags.data_dir.clone() })
+    }
+
+    fn execute(&mut self, command: Command) {
+        // The user may have pasted a `piccolo serve` command a moment ago.
+        self.track_external_nodes();
+        let outcome = match command {
+            Command::Kill(target) => self.signal(target, Child::kill),
+            Command::Stop(target) => self.signal(target, Child::terminate),
+            Command::Restart(target) => self.restart(target),
+            Command::Add => self.start(Target::Node(self.cluster.nodes.len())),
+            Command::Help => {
+                self.say(&text::help(self.cluster));
+                Ok(())
+            }
+            Command::Quit => Ok(()),
+        };
+        if let Err(refusal) = outcome {
+            self.say(&refusal);
+        }
+    }
+
+    /// The process of `target`, or `None` if it is down.
+    fn child(&mut self, target: Target) -> Result<Option<&mut Child>, String> {
+        let Target::Node(index) = target else { return Ok(self.cluster.rest.as_mut()) };
+        let name = node::name(index);
+        match self.cluster.nodes.get_mut(index) {
+            None => Err(format!("there is no {name}: `help` lists the nodes")),
+            Some(Node { state: State::External, .. }) => {
+                Err(format!("{name} was started outside dev: stop it in its own terminal"))
+            }
+            Some(node) => Ok(node.child_mut()),
+        }
+    }
+
+    fn signal(&mut self, target: Target, send: fn(&mut Child)) -> Result<(), String> {
+        send(self.child(target)?.ok_or_else(|| format!("{} is down already", name(target)))?);
+        self.stopping.insert(target);
+        Ok(())
+    }
+
+    fn restart(&mut self, target: Target) -> Result<(), String> {
+        if self.child(target)?.is_none() {
+            return self.start(target);
+        }
+        let stays = |node: &Node| {
+            let other = Target::Node(node.index);
+            node.is_up() && other != target && !self.stopping.contains(&other)
+        };
+        if !self.cluster.nodes.iter().any(stays) {
+            return Err(format!("{} is the last node: it would have none to join", name(target)));
+        }
+        self.restarting.insert(target);
+        // A second SIGTERM would cut the leader transfer short.
+        if self.stopping.contains(&target) { Ok(()) } else { self.signal(target, Child::terminate) }
+    }
+
+    fn start(&mut self, target: Target) -> Result<(), String> {
+        let started = match target {
+            Target::Node(index) => self.start_node(index),
+            Target::Rest => self.start_rest(),
+        };
+        let pid = started.map_err(|why| format!("cannot start {}: {why}", name(target)))?;
+        self.starting.insert(target, Wait::begin());
+        self.say(&format!("{} starts (pid {pid})", name(target)));
+        Ok(())
+    }
+
+    /// Some other node exists, so this one joins: only startup creates a cluster.
+    fn start_node(&mut self, index: usize) -> Result<u32, String> {
+        let cluster = &mut *self.cluster;
+        if index >= NODES_MAX as usize {
+            return Err(format!("dev runs {NODES_MAX} nodes at most"));
+        }
+        let start = || {
+            let ports = Ports::of_node(cluster.planner.flags.base_port, index)?;
+            ports.check_free()?;
+            Ok((ports, cluster.spawn(cluster.planner.node(index, ports, &cluster.seeds(index)))?))
+        };
+        let (ports, child) = start().map_err(|error: CliError| error.to_string())?;
+        let pid = child.pid();
+        self.put(Node { index, ports, state: State::Child(child) });
+        Ok(pid)
+    }
+
+    fn start_rest(&mut self) -> Result<u32, String> {
+        let cluster = &mut *self.cluster;
+        let listen = cluster.planner.rest().ok_or("--rest-port 0 turns REST off")?;
+        check_free(listen, "rest-port").map_err(|error| error.to_string())?;
+        let plan = cluster.planner.cerializer(listen, &cluster.nodes)?;
+        let child = cluster.spawn(plan).map_err(|error| error.to_string())?;
+        Ok(cluster.rest.insert(child).pid())
+    }
+
+    /// Replaces the node of that index, or appends the next one.
+    fn put(&mut self, node: Node) {
+        match self.cluster.nodes.get_mut(node.index) {
+            Some(old) => *old = node,
+            None => self.cluster.nodes.push(node),
+        }
+    }
+
+    fn child_exited(&mut self, pid: u32) {
+        let target = self.cluster.index_of(pid).map_or(Target::Rest, Target::Node);
+        let Ok(Some(child)) = self.child(target) else { return };
+        let exit = child.wait();
+        self.stopping.remove(&target);
+        self.starting.remove(&target);
+        match &exit {
+            Ok(()) => self.say(&format!("\n{} has stopped.", name(target))),
+            Err(status) => self.say(&format!("\n{} has exited ({status}).", name(target))),
+        }
+        match target {
+            Target::Node(index) => self.node_exited(index, Some(exit.is_ok())),
+            Target::Rest => self.cluster.rest = None,
+        }
+        if self.restarting.remove(&target) && self.cluster.nodes.iter().any(Node::is_up) {
+            self.start(target).unwrap_or_else(|refusal| self.say(&refusal));
+        } else if target == Target::Rest {
+            self.say("REST is down; the nodes are not affected. Type `restart rest` to start it.");
+        }
+    }
+
+    /// `is_clean` is unknown for a node that was started outside `dev`.
+    fn node_exited(&mut self, index: usize, is_clean: Option<bool>) {
+        self.cluster.nodes[index].state = State::Down { is_clean: is_clean == Some(true) };
+        let Some(survivor) = self.cluster.nodes.iter().position(Node::is_up) else { return };
+        let members = probe::members(&self.cluster.admins());
+        let is_crash = !is_clean.unwrap_or_else(|| {
+            state_of(members.as_deref(), index).is_some_and(MemberState::has_gone)
+        });
+        // A node that has left, or never got in, holds no replicas.
+        let is_member = |node: &Node| {
+            let state = state_of(members.as_deref(), node.index);
+            members.is_none() || state.is_some_and(|state| state != MemberState::Left)
+        };
+        if is_member(&self.cluster.nodes[index]) || !is_crash {
+            self.outage = Some(Outage { crashed: is_crash.then_some(index), wait: Wait::begin() });
+            if is_crash {
+                let down = self.cluster.names(|node| !node.is_up() && is_member(node));
+                self.say(&text::consequence(&self.cluster.names(Node::is_up), &down));
+            }
+        }
+        if self.page == index {
+            self.page = survivor;
+            let admin = self.cluster.nodes[survivor].ports.admin();
+            self.say(&format!("Its web page is gone. Watch the cluster at http://{admin}/"));
+        }
+        if !self.restarting.contains(&Target::Node(index)) {
+            self.say(&text::how_to_restart(self.cluster, &self.cluster.nodes[index]));
+        }
+    }
+
+    fn poll(&mut self) {
+        self.track_external_nodes();
+        self.poll_outage();
+        for (target, mut wait) in std::mem::take(&mut self.starting) {
+            let (health, addresses) = match (target, self.cluster.planner.rest()) {
+                (Target::Node(index), _) => {
+                    let ports = self.cluster.nodes[index].ports;
+                    (ports.admin(), text::addresses(ports))
+                }
+                (Target::Rest, Some(listen)) => (listen, format!("http://{listen}/")),
+                (Target::Rest, None) => continue,
+            };
+            let Some(reason) = probe::not_ready(health) else {
+                self.say(&format!("{} is ready: {addresses}", name(target)));
+                continue;
+            };
+            if wait.becomes_overdue() {
+                self.say(&format!("  waiting for {}: {reason}", name(target)));
+            }
+            self.starting.insert(target, wait);
+        }
+    }
+
+    fn poll_outage(&mut self) {
+        let Some(mut outage) = self.outage.take() else { return };
+        let admins = self.cluster.admins();
+        if probe::serve_all_slots(&admins) {
+            let up = in_a_row(&self.cluster.names(Node::is_up));
+            let served = format!("{} slots are served by {up}.", Slot::COUNT);
+            let seconds = outage.wait.since.elapsed().as_secs_f64();
+            if outage.crashed.is_some_and(|index| !self.cluster.nodes[index].is_up()) {
+                self.say(&format!("Failover complete after {seconds:.1} s: all {served}"));
+            } else {
+                self.say(&format!("All {served}"));
+            }
+            return;
+        }
+        if let Some(admin) = admins.first()
+            && outage.wait.becomes_overdue()
+        {
+            let status = format!("{} status --admin {admin}", self.cluster.planner.piccolo);
+            self.say(&format!("Still waiting for all slots to be served. Details: {status}"));
+        }
+        self.outage = Some(outage);
+    }
+
+    /// Notices nodes that the user starts by the printed `piccolo serve` commands, and their exits.
+    fn track_external_nodes(&mut self) {
+        for index in 0..self.cluster.nodes.len() {
+            let node = &self.cluster.nodes[index];
+            if matches!(node.state, State::External) && probe::has_exited(node.ports.admin()) {
+                self.starting.remove(&Target::Node(index));
+                self.say(&format!("\n{} has exited.", node::name(index)));
+                self.node_exited(index, None);
+            }
+        }
+        let members = probe::members(&self.cluster.admins());
+        for index in 0..NODES_MAX as usize {
+            let nodes = &self.cluster.nodes;
+            let is_vacant = nodes.get(index).map_or(index == nodes.len(), |node| !node.is_up());
+            // Only a member's port is asked: any other may belong to an unrelated program.
+            let is_listed = state_of(members.as_deref(), index).is_some_and(|it| !it.is_silent());
+            if is_vacant
+                && is_listed
+                && let Ok(ports) = Ports::of_node(self.cluster.planner.flags.base_port, index)
+                && probe::answers_as(ports.admin(), &node::name(index))
+            {
+                self.put(Node { index, ports, state: State::External });
+                self.starting.insert(Target::Node(index), Wait::begin());
+                let name = node::name(index);
+                self.say(&format!("{name} was started outside dev: Ctrl-C here will not stop it"));
+            }
+        }
+    }
+
+    /// A closed output, as in `piccolo dev | head -50`, is no reason to stop the cluster.
+    fn say(&mut self, line: &str) {
+        writeln!(self.out, "{line}").and_then(|()| self.out.flush()).unwrap_or_default();
+    }
+}
+
+fn name(target: Target) -> String {
+    match target {
+        Target::Node(index) => node::name(index),
+        Target::Rest => CERIALIZER.to_owned(),
+    }
+}
+
+/// The state of the node of that index, if the cluster lists it.
+fn state_of(members: Option<&[MemberStatus]>, index: usize) -> Option<MemberState> {
+    let name = node::name(index);
+    members?.iter().find(|member| member.name == name).map(|member| member.state)
+}

@@ -1,0 +1,172 @@
+//! The longer texts of `piccolo dev`: the greeting, the help, and what the loss of a node means.
+
+use std::fmt::Write;
+
+use super::node::{self, Node, State};
+use super::ports::Ports;
+use super::{Cluster, NODES_MAX};
+use crate::plural::{counted, in_a_row, names_and};
+
+/// Appends a line; writing to a string cannot fail.
+macro_rules! put {
+    ($text:expr, $($format:tt)*) => {
+        writeln!($text, $($format)*).unwrap_or_default()
+    };
+}
+
+/// Where the nodes are and what to try. Scripts wait for its last line.
+pub(super) fn greeting(cluster: &Cluster) -> String {
+    let nodes = &cluster.nodes;
+    let mut text = String::new();
+    put!(text, "{}:\n", counted(nodes.len(), "node is ready", "nodes are ready"));
+    for node in nodes {
+        put!(text, "  {}  {}", node.name(), addresses(node.ports));
+    }
+    let (first, last) = (nodes[0].ports, nodes[nodes.len() - 1].ports);
+    put!(text, "\nTry, in another terminal:\n");
+    put!(text, "  redis-cli -p {} set greeting hello", first.client().port());
+    put!(text, "  redis-cli -p {} get greeting", last.client().port());
+    put!(text, "  redis-cli -c -p {} get greeting", first.cluster_client().port());
+    if let Some(rest) = cluster.planner.rest().filter(|_| cluster.rest.is_some()) {
+        put!(text, "  curl http://{rest}/v1/kv/greeting");
+    }
+    for command in ["status", "top", "ring", "locate greeting"] {
+        put!(text, "  {} {command} --admin {}", cluster.planner.piccolo, first.admin());
+    }
+    put!(text, "\nMemory has no limit here. To make a cache that evicts, tell each node:\n");
+    for node in nodes {
+        let cache = "config set maxmemory 100mb maxmemory-policy allkeys-lru";
+        put!(text, "  redis-cli -p {} {cache}", node.ports.client().port());
+    }
+    if let Some(path) = &cluster.planner.flags.data_dir {
+        let path = path.display();
+        put!(text, "\nKeys are kept in {path}; every node with a folder there is started.");
+    }
+    text + &failover_demo(cluster) + "\nCtrl-C ends it."
+}
+
+fn failover_demo(cluster: &Cluster) -> String {
+    let mut text = String::new();
+    // Not the first node, whose web page the user is watching.
+    let victim = cluster.nodes.get(1).and_then(|node| Some((node, node.pid()?)));
+    let next = next_node(cluster);
+    let heading = match cluster.nodes.len() {
+        1 => "A failover takes three nodes, and dev exits with its last node. Type here:",
+        2 => "A failover takes three nodes: of two, a crashed node's keys wait for it. Type here:",
+        _ => "To see a failover, type here:",
+    };
+    put!(text, "\n{heading}\n");
+    if victim.is_some() {
+        put!(text, "  kill 2      crash node-2");
+        put!(text, "  restart 2   start it again");
+    }
+    if let Some((index, _)) = next {
+        put!(text, "  add         add {}", node::name(index));
+    }
+    put!(text, "  help        list all commands and nodes");
+    if victim.is_some() || next.is_some() {
+        put!(text, "\nOr do the same in other terminals:\n");
+    }
+    if let Some((node, pid)) = victim {
+        put!(text, "  kill -9 {pid}");
+        put!(text, "  {}", serve_line(cluster, node.index, node.ports));
+    }
+    if let Some((index, ports)) = next {
+        put!(text, "  {}", serve_line(cluster, index, ports));
+    }
+    text
+}
+
+/// The typed commands, and the same for a shell as the cluster is now.
+pub(super) fn help(cluster: &Cluster) -> String {
+    let mut text = String::new();
+    put!(text, "\nCommands; N is a node's number, or `rest` for cerializer:\n");
+    put!(text, "  kill N      crash it (SIGKILL)");
+    put!(text, "  stop N      stop it (SIGTERM): a node hands over the slots that it leads first");
+    put!(text, "  restart N   start it again, after stopping it if it runs");
+    put!(text, "  add         add a node");
+    put!(text, "  quit        stop everything, as Ctrl-C does");
+    put!(text, "\nNodes:\n");
+    for node in &cluster.nodes {
+        let state = match &node.state {
+            State::Child(child) => format!("pid {}", child.pid()),
+            State::External => "started outside dev".to_owned(),
+            State::Down { .. } => "down".to_owned(),
+        };
+        put!(text, "  {}  {}  {state}", node.name(), addresses(node.ports));
+    }
+    if let (Some(listen), Some(child)) = (cluster.planner.rest(), &cluster.rest) {
+        put!(text, "  cerializer  http://{listen}/  pid {}", child.pid());
+    }
+    let down = cluster.nodes.iter().filter(|node| !node.is_up());
+    let startable: Vec<_> =
+        down.map(|node| (node.index, node.ports)).chain(next_node(cluster)).collect();
+    if !startable.is_empty() {
+        put!(text, "\nTo start a node in another terminal:\n");
+    }
+    for (index, ports) in startable {
+        put!(text, "  {}", serve_line(cluster, index, ports));
+    }
+    text
+}
+
+/// How to start a node that is down.
+pub(super) fn how_to_restart(cluster: &Cluster, node: &Node) -> String {
+    format!(
+        "To start {} again, type `restart {}`, or run in another terminal:\n\n  {}\n",
+        node.name(),
+        node.index + 1,
+        serve_line(cluster, node.index, node.ports)
+    )
+}
+
+/// What a crash means for the keys. `down` are the members that are expected back, the crashed
+/// one included.
+pub(super) fn consequence(up: &[String], down: &[String]) -> String {
+    let (survivors, absent) = (in_a_row(up), names_and(down, "is", "are"));
+    match (up.len(), down.len()) {
+        (1, 0..=1) => format!(
+            "Two nodes have no failover, since {survivors} cannot tell a crash from a partition: \
+             the slots that the other node led are unavailable until it is restarted."
+        ),
+        (1, _) => format!(
+            "Quorum is lost: only {survivors} is up. Slots without a quorum answer CLUSTERDOWN \
+             until {absent} restarted."
+        ),
+        (_, 0..=1) => format!("{survivors} take over its slots."),
+        _ => format!(
+            "{survivors} take over its slots, except those that have lost their quorum: these are \
+             unavailable until {absent} restarted."
+        ),
+    }
+}
+
+pub(super) fn addresses(ports: Ports) -> String {
+    let (client, cluster_client) = (ports.client(), ports.cluster_client());
+    format!("clients {client}  cluster clients {cluster_client}  admin {}", ports.admin())
+}
+
+fn serve_line(cluster: &Cluster, index: usize, ports: Ports) -> String {
+    cluster.planner.node_line(index, ports, &cluster.seeds(index))
+}
+
+/// The node that `add` would start.
+fn next_node(cluster: &Cluster) -> Option<(usize, Ports)> {
+    let index = Some(cluster.nodes.len()).filter(|count| *count < NODES_MAX as usize)?;
+    Some((index, Ports::of_node(cluster.planner.flags.base_port, index).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failover_is_promised_only_where_there_is_a_quorum() {
+        let names: Vec<String> = (0..5).map(node::name).collect();
+        let told = |up: usize, all: usize| consequence(&names[..up], &names[up..all]);
+        assert_eq!(told(2, 3), "node-1 and node-2 take over its slots.");
+        assert!(told(1, 2).starts_with("Two nodes have no failover"));
+        assert!(told(1, 3).starts_with("Quorum is lost: only node-1 is up."));
+        assert!(told(3, 5).ends_with("unavailable until node-4 and node-5 are restarted."));
+    }
+}
