@@ -1,29 +1,55 @@
 // Asks the node once a second, and does what the operator says.
 
+/* global byId, drawDatabases, drawDisk, drawHealth, drawHistory, drawLoad, drawLocated,
+   drawMembers, drawMoves, drawRing, drawVerdict, latestOf, prose, show, sum */
+
 const ASK_EVERY_MILLIS = 1_000;
 const PATIENCE_MILLIS = 5_000;
 const HISTORY_MILLIS = 300_000;
 
 // What the node said last, its load over time, the member picked out, the key looked for.
+/** @type {PageState} */
 const page = { seen: null, samples: [], chosen: null, located: null };
 
-// Paths are relative, so that a proxy may put the page under any prefix.
+class HttpError extends Error {
+  /**
+   * @param {number} status
+   * @param {Problem} problem
+   */
+  constructor(status, { detail = `Status ${status}` }) {
+    super(detail);
+    this.status = status;
+  }
+}
+
+/**
+ * Paths are relative, so that a proxy may put the page under any prefix.
+ * @template {keyof AdminApi} Path
+ * @param {Path} path
+ * @returns {Promise<AdminApi[Path]>}
+ */
 async function ask(path, method = "GET") {
   const token = sessionStorage.getItem("token");
+  /** @type {Record<string, string>} */
   const headers = token ? { authorization: `Bearer ${token}` } : {};
   const signal = AbortSignal.timeout(PATIENCE_MILLIS);
   const answer = await fetch(`v1/${path}`, { method, headers, signal }).catch(() => {
     throw new Error("This node does not answer");
   });
   if (answer.ok) return answer.json();
-  const { detail = `Status ${answer.status}` } = await answer.json().catch(() => ({}));
-  throw Object.assign(new Error(detail), { status: answer.status });
+  throw new HttpError(answer.status, await answer.json().catch(() => ({})));
 }
 
+/** @type {() => Promise<Survey>} */
 async function survey() {
-  const paths = ["", "/health", "/members", "/slots", "/events"].map((path) => `cluster${path}`);
-  const answers = await Promise.all([...paths, "node/slowlog"].map((path) => ask(path)));
-  const [cluster, health, all, present, events, slowlog] = answers;
+  const [cluster, health, all, present, events, slowlog] = await Promise.all([
+    ask("cluster"),
+    ask("cluster/health"),
+    ask("cluster/members"),
+    ask("cluster/slots"),
+    ask("cluster/events"),
+    ask("node/slowlog"),
+  ]);
   // The ring is large, and seldom changes.
   const known = page.seen?.ring;
   const ring = known?.digest === cluster.ring_digest ? known : await ask("cluster/ring");
@@ -32,8 +58,10 @@ async function survey() {
   return { cluster, health, members, ring, present, next, events, slowlog };
 }
 
+/** @type {(seen: Survey) => void} */
 function remember(seen) {
   const loads = seen.cluster.nodes.flatMap(({ load }) => load ?? []);
+  /** @type {(field: keyof NodeLoad) => number} */
   const worst = (field) => Math.max(0, ...loads.map((load) => load[field]));
   const [at, rate] = [Date.now(), sum(loads, (load) => load.commands_per_second)];
   page.samples = page.samples.filter((sample) => at - sample.at < HISTORY_MILLIS);
@@ -44,6 +72,7 @@ function remember(seen) {
 
 function draw() {
   const { seen, samples, chosen, located } = page;
+  if (!seen) return;
   drawLoad(seen, samples);
   drawMembers(seen, chosen);
   drawRing(seen, chosen, located);
@@ -54,13 +83,15 @@ function draw() {
   drawHistory(seen);
 }
 
-function drawSilence({ message }) {
+/** @type {(message: string) => void} */
+function drawSilence(message) {
   const texts = [`${message}. The page goes on asking.`];
   if (page.seen) {
     const { members, cluster } = page.seen;
     const others = members.filter((of) => of.admin && of.name !== cluster.seen_by)
       .map((of) => of.admin);
-    texts.push(`Below is what it said at ${new Date(page.samples.at(-1).at).toLocaleString()}.`);
+    const when = new Date(latestOf(page.samples).at).toLocaleString();
+    texts.push(`Below is what it said at ${when}.`);
     if (others.length) texts.push(`Others have this page, too: ${others.slice(0, 5).join(", ")}`);
   }
   drawVerdict("UNKNOWN", texts);
@@ -68,13 +99,14 @@ function drawSilence({ message }) {
 
 async function watch() {
   try {
-    remember(await survey());
-    drawHealth(page.seen);
+    const seen = await survey();
+    remember(seen);
+    drawHealth(seen);
     draw();
     byId("cluster").className = "";
   } catch (error) {
-    if (error.status === 401) return askForToken();
-    drawSilence(error);
+    if (error instanceof HttpError && error.status === 401) return askForToken();
+    drawSilence(error instanceof Error ? error.message : String(error));
     byId("cluster").className = "stale";
   }
   byId("verdict").hidden = false;
@@ -92,6 +124,7 @@ function askForToken() {
 }
 
 // Nothing is changed but through this question.
+/** @type {(deed: string, consequence: string, method: string, path: keyof AdminApi) => void} */
 function confirmChange(deed, consequence, method, path) {
   show("asked", `${deed}?`);
   show("consequence", consequence);
@@ -117,27 +150,31 @@ byId("login").onsubmit = (event) => {
 byId("locate").onsubmit = async (event) => {
   event.preventDefault();
   const key = encodeURIComponent(byId("key").value);
+  /** @type {(error: Error) => Located} */
   const failed = ({ message }) => ({ failure: message });
   page.located = key ? await ask(`cluster/ring/locate?key=${key}`).catch(failed) : null;
   draw();
 };
 
 byId("pause").onclick = () => {
-  const [verb, consequence] = page.seen.cluster.moves.paused
+  const paused = page.seen?.cluster.moves.paused;
+  const [verb, consequence] = paused
     ? ["Resume", "Slots go on to where they belong, in the whole cluster."]
     : ["Pause", "Slots wait in the whole cluster, but for those whose keys could be lost."];
-  confirmChange(`${verb} moves`, consequence, "POST", `cluster/moves/${verb.toLowerCase()}`);
+  const path = paused ? "cluster/moves/resume" : "cluster/moves/pause";
+  confirmChange(`${verb} moves`, consequence, "POST", path);
 };
 
 byId("members").onclick = ({ target }) => {
+  if (!(target instanceof Element)) return;
   const { choose, remove } = target.closest("button")?.dataset ?? {};
   if (choose) {
     page.chosen = choose === page.chosen ? null : choose;
     draw();
   } else if (remove) {
     const consequence = "It is given up for good. Keys of which it has the only copy are lost.";
-    const path = `cluster/members/${encodeURIComponent(remove)}`;
-    confirmChange(`Remove ${remove}`, consequence, "DELETE", path);
+    const name = encodeURIComponent(remove);
+    confirmChange(`Remove ${remove}`, consequence, "DELETE", `cluster/members/${name}`);
   }
 };
 

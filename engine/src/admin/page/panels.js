@@ -1,13 +1,22 @@
 // Each part of the page, drawn from what the node said last.
 
+/* global ago, byId, bytes, chart, colourOf, count, duration, fact, facts, html, latency, latestOf,
+   ledBy, percent, prose, ringPicture, shareOf, show, sum, tableParts */
+/* exported drawDatabases, drawDisk, drawHealth, drawHistory, drawLoad, drawLocated, drawMembers,
+   drawMoves, drawRing, drawVerdict */
+
 const LIST_ROWS_SHOWN = 6;
 // Each colour goes with a sign and a word.
 const SIGNS = { good: "\u25cf", warn: "\u25b2", bad: "\u2715" };
+/** @type {Partial<Record<State, keyof typeof SIGNS>>} */
 const TONES = { OK: "good", alive: "good", well: "good", DOWN: "bad", dead: "bad", failing: "bad" };
+/** @type {(state: State) => keyof typeof SIGNS} */
 const toneOf = (state) => TONES[state] ?? "warn";
+/** @type {(state: State) => Element} */
 const badge = (state) =>
   html("span", { class: `state ${toneOf(state)}` }, `${SIGNS[toneOf(state)]} ${state}`);
 
+/** @type {(state: State, texts: string[]) => void} */
 function drawVerdict(state, texts) {
   document.title = `${state} - Piccolo`;
   byId("verdict").className = `card ${toneOf(state)}`;
@@ -15,6 +24,7 @@ function drawVerdict(state, texts) {
   show("findings", texts.map((text) => html("li", {}, prose(text))));
 }
 
+/** @type {(seen: Survey) => void} */
 function drawHealth({ cluster, health }) {
   const texts = health.findings.map((finding) => finding.text);
   drawVerdict(health.state, health.state === "OK" ? ["All is well.", ...texts] : texts);
@@ -22,11 +32,12 @@ function drawHealth({ cluster, health }) {
   show("origin", `Cluster ${id}, as ${cluster.seen_by} sees it`);
 }
 
+/** @type {(seen: Survey, samples: Sample[]) => void} */
 function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
   const totals = {
     "Nodes up": `${nodes.length} of ${members.length}`,
-    "Operations/s": count(samples.at(-1).rate),
-    "Worst p99": latency(samples.at(-1).p99),
+    "Operations/s": count(latestOf(samples).rate),
+    "Worst p99": latency(latestOf(samples).p99),
     // Nodes tell at different times: a slot that moves may count twice, or not at all.
     [moves.slots_left ? "Keys, about" : "Keys"]: count(sum(nodes, (node) => node.keys)),
     "Memory": bytes(sum(nodes, (node) => node.memory_used_bytes)),
@@ -34,11 +45,14 @@ function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
   };
   show("totals", Object.entries(totals).map((one) => html("div", { class: "card" }, fact(one))));
   show("rate", chart(samples, { rate: "\u2014 all nodes" }, count));
+  /** @type {(micros: number) => string} */
   const orIdle = (micros) => (micros ? latency(micros) : "idle");
   show("latency", chart(samples, { p99: "\u2014 p99", p50: "\u00b7\u00b7\u00b7 p50" }, orIdle));
 }
 
+/** @type {(seen: Survey, chosen: string | null) => void} */
 function drawMembers({ cluster, members, present, next }, chosen) {
+  /** @param {MemberStatus} member */
   const row = (member) => {
     const node = cluster.nodes.find(({ name }) => name === member.name);
     const [now, then] = [present, next].map((of) => percent(shareOf(ledBy(of, member.name))));
@@ -49,6 +63,7 @@ function drawMembers({ cluster, members, present, next }, chosen) {
   show("members", tableParts(heads, members.map(row)));
 }
 
+/** @type {(member: MemberStatus, chosen: string | null) => Child[]} */
 function nameCell({ name, client, zone }, chosen) {
   const swatch = html("span", { class: "swatch", style: `background: ${colourOf(name)}` });
   const choice = { class: "member", "data-choose": name, "aria-pressed": name === chosen };
@@ -56,11 +71,13 @@ function nameCell({ name, client, zone }, chosen) {
   return [html("button", choice, swatch, name), where];
 }
 
+/** @type {(member: MemberStatus) => Child[]} */
 function stateCell({ name, state }) {
   const removal = { "data-remove": name, "aria-label": `Remove ${name}` };
   return [badge(state), state === "dead" && html("button", removal, "Remove")];
 }
 
+/** @type {(node: NodeHealth) => string[]} */
 function nodeCells({ keys, memory_used_bytes: used, memory_limit_bytes: limit, load }) {
   const held = [count(keys), limit ? `${bytes(used)} of ${bytes(limit)}` : bytes(used)];
   if (!load) return held;
@@ -68,15 +85,18 @@ function nodeCells({ keys, memory_used_bytes: used, memory_limit_bytes: limit, l
   return [...held, count(rate), latency(p99), count(connections)];
 }
 
+/** @type {(seen: Survey, chosen: string | null, located: Located | null) => void} */
 function drawRing(seen, chosen, located) {
   const live = seen.members.filter(({ state }) => !["dead", "stopped"].includes(state));
   show("ring", ringPicture(seen, chosen ? [chosen] : live.map(({ name }) => name), located?.slot));
 }
 
+/** @type {(seen: Survey, located: Located | null) => void} */
 function drawLocated({ present, next, members }, located) {
   if (!located) return show("located");
-  const { key, slot, failure } = located;
-  if (failure) return show("located", facts({ Failed: failure }));
+  if ("failure" in located) return show("located", facts({ Failed: located.failure }));
+  const { key, slot } = located;
+  /** @type {(range: SlotRangeStatus) => boolean} */
   const holds = ({ first, last }) => first <= slot && slot <= last;
   const leader = members.find(({ name }) => name === present.find(holds)?.leader);
   show("located", facts({
@@ -87,6 +107,7 @@ function drawLocated({ present, next, members }, located) {
   }));
 }
 
+/** @type {(moves: MovesReply) => void} */
 function drawMoves({ paused, slots_done: done, slots_left: left, bytes_done, seconds_left }) {
   const far = `${count(done)} of ${count(done + left)} slots moved, ${bytes(bytes_done)} sent`;
   const rest = seconds_left && !paused ? `, about ${duration(seconds_left)} left` : "";
@@ -95,6 +116,7 @@ function drawMoves({ paused, slots_done: done, slots_left: left, bytes_done, sec
   show("pause", paused ? "Resume moves" : "Pause moves");
 }
 
+/** @type {(disk: DiskStatus | undefined) => void} */
 function drawDisk(disk) {
   if (!disk) return show("disk", facts({ Log: prose("none; `--data-dir` keeps keys on disk") }));
   show("disk", facts({
@@ -105,8 +127,10 @@ function drawDisk(disk) {
   }));
 }
 
+/** @type {(id: keyof Elements, heads: string[], rows: Content[][]) => void} */
 function drawList(id, heads, rows) {
   if (!rows.length) return show(id, html("p", { class: "soft" }, "Nothing so far."));
+  /** @type {(some: Content[][]) => Element} */
   const table = (some) => html("table", {}, tableParts(heads, some));
   const rest = rows.slice(LIST_ROWS_SHOWN);
   const more = html("details", {}, html("summary", {}, `${rest.length} more`), table(rest));
@@ -114,7 +138,9 @@ function drawList(id, heads, rows) {
 }
 
 // Nodes tell of those databases that lie whole in one slot; all other keys are spread.
+/** @type {(nodes: NodeHealth[]) => void} */
 function drawDatabases(nodes) {
+  /** @param {NodeHealth} node */
   const led = ({ name, databases = [] }) => databases.map((database) => ({ ...database, name }));
   const whole = nodes.flatMap(led).sort((one, other) => one.number - other.number);
   const spread = Math.max(0, sum(nodes, (of) => of.keys) - sum(whole, (of) => of.keys));
@@ -123,8 +149,10 @@ function drawDatabases(nodes) {
   drawList("databases", heads, [["0 to 15", count(spread), "-", "all"], ...rows]);
 }
 
+/** @type {(seen: Survey) => void} */
 function drawHistory({ events, slowlog }) {
   drawList("events", ["When", "What"], events.map((of) => [ago(of.seconds_ago), of.text]));
+  /** @type {(entry: SlowEntry) => Content[]} */
   const row = ({ unix_millis, micros, command, client }) => [
     ago((Date.now() - unix_millis) / 1000),
     html("span", { class: "figure" }, latency(micros)),

@@ -1,5 +1,8 @@
 // The ring, and lines over time.
 
+/* global ago, count, html, latestOf, sum, svg */
+/* exported chart, colourOf, ledBy, ringPicture, shareOf */
+
 const SLOTS = 16384;
 // Told apart with each kind of colour blindness (source: Okabe and Ito).
 const COLOURS = ["#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00", "#f0e442"];
@@ -9,28 +12,43 @@ const CHART_MILLIS_MIN = 30_000;
 const GAP_MILLIS = 5_000;
 
 // By first sight, so that nobody's colour changes when another joins.
+/** @type {Map<string, string>} */
 const colours = new Map();
 
+/** @type {(name: string) => string} */
 function colourOf(name) {
-  if (!colours.has(name)) colours.set(name, COLOURS[colours.size % COLOURS.length]);
-  return colours.get(name);
+  const colour = colours.get(name) ?? COLOURS[colours.size % COLOURS.length];
+  colours.set(name, colour);
+  return colour;
 }
 
+/** @type {(ranges: SlotRangeStatus[], name: string) => SlotRangeStatus[]} */
 const ledBy = (ranges, name) => ranges.filter((range) => range.leader === name);
+/** @type {(ranges: SlotRangeStatus[]) => number} */
 const shareOf = (ranges) => sum(ranges, ({ first, last }) => last - first + 1) / SLOTS;
 
+/** @type {(slot: number, radius: number) => string} */
 function point(slot, radius) {
   const angle = (2 * Math.PI * slot) / SLOTS;
   return `${(radius * Math.sin(angle)).toFixed(5)} ${(-radius * Math.cos(angle)).toFixed(5)}`;
 }
 
 // In two halves: one arc cannot be a whole circle.
+/** @type {(range: SlotRangeStatus, radius: number) => string} */
 function arc({ first, last }, radius) {
+  /** @type {(slot: number) => string} */
   const to = (slot) => `A${radius} ${radius} 0 0 1 ${point(slot, radius)}`;
   return `M${point(first, radius)}${to((first + last + 1) / 2)}${to(last + 1)}`;
 }
 
+/**
+ * @param {SlotRangeStatus[]} ranges
+ * @param {string[]} names
+ * @param {number} radius
+ * @param {number} width
+ */
 function band(ranges, names, radius, width) {
+  /** @type {(name: string) => Element} */
   const arcs = (name) => {
     const d = ledBy(ranges, name).map((range) => arc(range, radius)).join("");
     return svg("path", { d, stroke: colourOf(name) }, svg("title", {}, name));
@@ -40,8 +58,9 @@ function band(ranges, names, radius, width) {
 }
 
 // The slots of these members, with a needle at `slot` if there is one.
+/** @type {(seen: Survey, names: string[], slot: number | undefined) => Child[]} */
 function ringPicture({ present, next }, names, slot) {
-  const led = shareOf(present.filter((range) => names.includes(range.leader)));
+  const led = shareOf(present.filter((range) => names.some((name) => name === range.leader)));
   const needle = { stroke: "var(--text)", "stroke-width": 3, "stroke-linecap": "round" };
   return [
     band(present, names, 91, 22),
@@ -52,16 +71,23 @@ function ringPicture({ present, next }, names, slot) {
   ];
 }
 
+/** @type {(value: number) => number} */
 function roundUp(value) {
   const power = 10 ** Math.floor(Math.log10(value));
-  return power * [1, 2, 5, 10].find((step) => step * power >= value);
+  return power * ([1, 2, 5].find((step) => step * power >= value) ?? 10);
 }
 
-// `lines` has the label of each field of the samples that is drawn.
+/**
+ * @param {Sample[]} samples at least one
+ * @param {Partial<Record<Series, string>>} lines the label of each series that is drawn
+ * @param {(value: number) => string} format
+ */
 function chart(samples, lines, format) {
-  const [fields, latest] = [Object.keys(lines), samples.at(-1)];
+  const fields = /** @type {Series[]} */ (Object.keys(lines));
+  const latest = latestOf(samples);
   const top = roundUp(Math.max(10, ...fields.flatMap((field) => samples.map((of) => of[field]))));
   const span = Math.max(CHART_MILLIS_MIN, latest.at - samples[0].at);
+  /** @type {(field: Series) => (sample: Sample, at: number) => string} */
   const step = (field) => (sample, at) => {
     const joined = at > 0 && sample.at - samples[at - 1].at < GAP_MILLIS;
     const [x, y] = [1 - (latest.at - sample.at) / span, 1 - sample[field] / top];
@@ -69,6 +95,7 @@ function chart(samples, lines, format) {
   };
   const paths = fields.map((field) => svg("path", { d: samples.map(step(field)).join("") }));
   const legend = fields.map((field) => `${lines[field]} ${format(latest[field])}`).join(", ");
+  /** @type {(...texts: Child[]) => Element} */
   const ends = (...texts) => html("div", { class: "row soft" }, texts.map((t) => html("p", {}, t)));
   const frame = { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img" };
   return [

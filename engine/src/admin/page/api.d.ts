@@ -1,0 +1,126 @@
+// The JSON of the admin API, as far as the page reads it. Each type is named after the Rust type
+// that is serialized: see health.rs, status.rs, verdict.rs, events.rs, routes.rs, measures/slow.rs.
+
+/** The reply at each path under `/v1/`. */
+interface AdminApi {
+  "cluster": ClusterReply;
+  "cluster/events": ClusterEvent[];
+  "cluster/health": Verdict;
+  "cluster/members": MemberStatus[];
+  "cluster/moves/pause": { paused: true };
+  "cluster/moves/resume": { paused: false };
+  "cluster/ring": RingReply;
+  "cluster/slots": SlotRangeStatus[];
+  "node/slowlog": SlowEntry[];
+  [path: `cluster/members/${string}`]: { removing: string };
+  [path: `cluster/ring/locate?key=${string}`]: LocateReply;
+}
+
+/** The body of an error reply; a proxy may send something else. */
+interface Problem {
+  detail?: string;
+}
+
+interface ClusterReply {
+  cluster: string | null;
+  seen_by: string;
+  ring_digest: string;
+  copies: number;
+  moves: MovesReply;
+  nodes: NodeHealth[];
+  disk?: DiskStatus;
+}
+
+interface MovesReply {
+  paused: boolean;
+  slots_left: number;
+  slots_done: number;
+  bytes_done: number;
+  seconds_left: number | null;
+}
+
+interface NodeHealth {
+  name: string;
+  keys: number;
+  memory_used_bytes: number;
+  /** 0 for no limit. */
+  memory_limit_bytes: number;
+  load: NodeLoad | null;
+  databases?: WholeDatabase[];
+}
+
+interface NodeLoad {
+  commands_per_second: number;
+  p50_micros: number;
+  p99_micros: number;
+  connections: number;
+}
+
+interface WholeDatabase {
+  number: number;
+  keys: number;
+  bytes: number;
+}
+
+type DiskState = "well" | "late" | "full" | "failing";
+
+interface DiskStatus {
+  directory: string;
+  state: DiskState;
+  log_bytes: number;
+  free_bytes: number;
+}
+
+type MemberState =
+  "joining" | "alive" | "suspect" | "dead" | "leaving" | "stopped" | "left" | "unknown";
+
+interface MemberStatus {
+  name: string;
+  state: MemberState;
+  client: string;
+  admin: string;
+  zone: string;
+}
+
+type Grade = "OK" | "DEGRADED" | "DOWN";
+
+interface Verdict {
+  state: Grade;
+  findings: { state: Grade; text: string }[];
+}
+
+/** `Event` in Rust; the DOM has taken that name. */
+interface ClusterEvent {
+  seconds_ago: number;
+  text: string;
+}
+
+interface RingReply {
+  digest: string;
+  ranges: RangeStatus[];
+}
+
+interface RangeStatus {
+  first: number;
+  last: number;
+  /** The intended leader comes first. */
+  owners: string[];
+}
+
+interface SlotRangeStatus {
+  first: number;
+  last: number;
+  leader: string | null;
+}
+
+interface LocateReply {
+  key: string;
+  slot: number;
+}
+
+interface SlowEntry {
+  unix_millis: number;
+  micros: number;
+  command: string;
+  client: string;
+}
