@@ -1,4 +1,5 @@
 // /docs, CORS and EventSource in Chromium. Run by test_access.py; `open` allows the pages of `closed`.
+/* global document, EventSource, flags, innerWidth -- in functions that run in the page */
 import assert from "node:assert/strict";
 import { chromium } from "playwright-core";
 

@@ -36,7 +36,6 @@ async function main() {
   const client = new Redis(url);
   await redlock(client);
   await rateLimitRedis(client);
-  
   process.exit(0);
 }
 

@@ -1,4 +1,4 @@
-// keyv on a full store: `with_keyv.js URL ROUNDS`, for tools/cache_libraries.py.
+// keyv on a full store: `with_keyv.js URL ROUNDS`, for tests/compat/cache_libraries.py.
 
 const assert = require("node:assert");
 const { createKeyv } = require("@keyv/redis");
