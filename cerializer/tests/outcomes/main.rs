@@ -7,10 +7,14 @@ mod http;
 mod representations;
 mod running;
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
 use std::thread;
 
 use running::{Running, answer, text, until};
+
+/// Seconds of a timeout that outlasts its test.
+const NEVER: &str = "3600";
 
 #[test]
 fn a_write_without_an_answer_is_unknown_and_a_read_is_not() {
@@ -28,12 +32,15 @@ fn a_write_without_an_answer_is_unknown_and_a_read_is_not() {
         put(key, 100_000);
         write("DELETE", key, 0);
     }
+    let get = |key: &str| running.ask("GET", &format!("/v1/kv/{key}"), "", b"");
+    assert_eq!(get(fake::HELD).0, 503);
     // At once, since each takes as long as a node may.
     thread::scope(|scope| {
         scope.spawn(|| put(fake::SILENT, 1));
         scope.spawn(|| put(fake::SILENT, 100_000));
         scope.spawn(|| write("DELETE", fake::SILENT, 0));
-        let (status, _, body) = running.ask("GET", &format!("/v1/kv/{}", fake::SILENT), "", b"");
+        scope.spawn(|| assert_eq!(get(fake::HELD).0, 504));
+        let (status, _, body) = get(fake::SILENT);
         assert_eq!(status, 504);
         assert!(!text(&body).contains("outcome"), "{}", text(&body));
     });
@@ -44,19 +51,20 @@ fn a_write_without_an_answer_is_unknown_and_a_read_is_not() {
 /// A request that no node answers, and one for another key beside it once `meanwhile` holds.
 #[track_caller]
 fn beside(running: &Running, silent: &str, meanwhile: &str) {
-    thread::scope(|scope| {
-        let waits = scope.spawn(|| running.ask("GET", &format!("/v1/kv/{silent}"), "", b"").0);
-        until(meanwhile, || text(&running.ask("GET", "/metrics", "", b"").2).contains(meanwhile));
-        let (status, _, body) = running.ask("PUT", "/v1/kv/other", "", b"x");
-        assert_eq!(status, 201, "{}", text(&body));
-        assert!(!waits.is_finished(), "it waited as long as the other one");
-        assert_eq!(waits.join().unwrap(), 504);
-    });
+    let mut waits = running.connect();
+    let head = format!("GET /v1/kv/{silent} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    waits.write_all(head.as_bytes()).unwrap();
+    until(meanwhile, || text(&running.ask("GET", "/metrics", "", b"").2).contains(meanwhile));
+    let (status, _, body) = running.ask("PUT", "/v1/kv/other", "", b"x");
+    assert_eq!(status, 201, "{}", text(&body));
+    waits.set_nonblocking(true).unwrap();
+    let answered = waits.read(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(answered, Err(ErrorKind::WouldBlock), "the first request still waits");
 }
 
 #[test]
 fn a_slot_that_is_not_served_holds_up_nobody_else() {
-    let running = Running::start(fake::start(), &["--node-timeout", "6"]);
+    let running = Running::start(fake::start(), &["--node-timeout", NEVER]);
     assert_eq!(running.ask("GET", &format!("/v1/kv/{}", fake::HELD), "", b"").0, 503);
     // The one that waits, and the question itself.
     beside(&running, fake::HELD, "cerializer_inflight_requests 2\n");
@@ -64,7 +72,7 @@ fn a_slot_that_is_not_served_holds_up_nobody_else() {
 
 #[test]
 fn what_is_asked_behind_an_unanswered_request_goes_over_a_new_connection() {
-    let running = Running::start(fake::start(), &["--node-timeout", "6"]);
+    let running = Running::start(fake::start(), &["--node-timeout", NEVER]);
     beside(&running, fake::SILENT, "cerializer_upstream_connections 2\n");
 }
 
@@ -96,16 +104,29 @@ fn a_body_that_stops_half_way_is_told_so_and_nothing_is_stored() {
     assert_eq!(running.ask("GET", "/v1/kv/half", "", b"").0, 404);
 }
 
-#[test]
-fn a_value_that_stops_half_way_is_cut_off_after_the_time_of_bodies() {
-    let running = Running::start(fake::start(), &["--body-timeout", "1", "--idle-timeout", "3600"]);
+/// Asks for a value of which the node sends only the first half.
+fn ask_for_stalling_value(running: &Running) -> TcpStream {
     let mut stream = running.connect();
     let head = format!("GET /v1/kv/{} HTTP/1.1\r\nHost: localhost\r\n\r\n", fake::STALLS);
     stream.write_all(head.as_bytes()).unwrap();
+    stream
+}
+
+#[test]
+fn a_value_is_passed_on_as_far_as_it_has_come() {
+    let running = Running::start(fake::start(), &["--body-timeout", NEVER]);
+    let mut start = vec![0; 50_001];
+    ask_for_stalling_value(&running).read_exact(&mut start).unwrap();
+    assert!(start.starts_with(b"HTTP/1.1 200 ") && start.ends_with(b"xxx"));
+}
+
+#[test]
+fn a_value_that_stops_half_way_is_cut_off_after_the_time_of_bodies() {
+    let running = Running::start(fake::start(), &["--body-timeout", "1", "--idle-timeout", NEVER]);
     let mut all = Vec::new();
     // Else the time of this test's own reads is over first.
-    let ended = stream.read_to_end(&mut all);
-    assert!(ended.is_ok() && all.len() > 50_000, "{ended:?}, {} bytes", all.len());
+    let ended = ask_for_stalling_value(&running).read_to_end(&mut all);
+    assert!(ended.is_ok() && all.len() < 100_000, "{ended:?}, {} bytes", all.len());
     assert!(text(&all).contains("content-length: 100000\r\n"));
 }
 
@@ -131,9 +152,15 @@ fn a_page_of_long_keys_is_short() {
 
 #[test]
 fn silent_connections_are_closed() {
-    let flags = ["--first-byte-timeout", "1", "--head-timeout", "1", "--idle-timeout", "1"];
-    let running = Running::start(fake::start(), &flags);
-    for sent in ["", "GET /livez HT", "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"] {
+    let timeouts = [
+        ("--first-byte-timeout", ""),
+        ("--head-timeout", "GET /livez HT"),
+        ("--idle-timeout", "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"),
+    ];
+    for (short, sent) in timeouts {
+        // Only the timeout under test can close the connection.
+        let flags = timeouts.map(|(flag, _)| [flag, if flag == short { "1" } else { NEVER }]);
+        let running = Running::start(fake::start(), flags.as_flattened());
         let mut stream = running.connect();
         stream.write_all(sent.as_bytes()).unwrap();
         let mut all = Vec::new();
@@ -145,9 +172,7 @@ fn silent_connections_are_closed() {
 #[test]
 fn too_many_connections_are_refused() {
     let running = Running::start(fake::start(), &["--connections-max", "1"]);
-    let mut first = running.connect();
-    first.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    first.read_exact(&mut [0; 15]).unwrap();
+    let _first = running.admitted("/livez");
     let mut second = running.connect();
     assert_eq!(answer(&mut second).0, 503);
 }

@@ -22,7 +22,6 @@ impl Running {
 
     /// Starts cerializer in a shell that has executed `before`.
     pub(crate) fn start_under(before: &str, node: SocketAddr, flags: &[&str]) -> Self {
-        // The port is free now, and nobody else asks for ports by number here.
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{before} && exec \"$0\" \"$@\"")]);
@@ -30,17 +29,34 @@ impl Running {
         command.args(["--listen", &address.to_string(), "--nodes", &node.to_string()]);
         let mut child = command.args(flags).stderr(Stdio::piped()).spawn().unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap());
-        let mut line = String::new();
-        while !line.contains("listening on") {
-            line.clear();
-            assert_ne!(log.read_line(&mut line).unwrap(), 0, "it ended");
+        let mut said = String::new();
+        while !said.contains("listening on") {
+            if log.read_line(&mut said).unwrap() == 0 {
+                // Another process may have taken the port since it was free.
+                assert!(said.contains("in use"), "cerializer exited: {said}");
+                child.wait().unwrap();
+                return Self::start_under(before, node, flags);
+            }
         }
         // Nobody reads the rest, but somebody has to take it.
         thread::spawn(move || std::io::copy(&mut log, &mut std::io::sink()));
         let running = Self { child, address };
         // Until it knows who leads what, everything shares one connection.
-        until("ready", || running.ask("GET", "/readyz", "", b"").0 == 200);
+        running.admitted("/readyz");
         running
+    }
+
+    /// An open connection on which a GET of `path` got status 200. Retries, since a test's own
+    /// limits may refuse or time out a connection.
+    pub(crate) fn admitted(&self, path: &str) -> TcpStream {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        let attempt = |_| {
+            let (mut stream, mut status) = (self.connect(), [0; 12]);
+            stream.write_all(request.as_bytes()).ok()?;
+            stream.read_exact(&mut status).ok()?;
+            status.ends_with(b"200").then_some(stream)
+        };
+        (0..LOOKS_MAX).find_map(attempt).unwrap_or_else(|| panic!("{path} never answers 200"))
     }
 
     pub(crate) fn connect(&self) -> TcpStream {
