@@ -1,148 +1,565 @@
-//! `piccolo dev`: a cluster on this machine with one command, and nothing left behind.
+//! `piccolo dev`: a cluster with one command, a failover by the commands that it prints, and no
+//! process left behind.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
-use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::sync::Mutex;
 
-use crate::harness::cluster::SETTLE_LIMIT;
-use crate::harness::process::{MARK, folder, piccolo, run_well};
-use crate::harness::{Client, Process, Reply, until};
+use serde_json::Value;
 
-/// How long Ctrl-C may take to end everything.
-const END_LIMIT: Duration = Duration::from_secs(40);
-/// How long a taken port may take to be named.
-const REFUSE_LIMIT: Duration = Duration::from_secs(30);
-/// The port that `piccolo dev` gives its first client door, as documented.
-const FIRST_PORT: u16 = 7379;
-/// Held by whoever uses the ports that `piccolo dev` gives.
-static PORTS: Mutex<()> = Mutex::new(());
+use crate::harness::process::{MARK, cerializer, folder, piccolo, run_well};
+use crate::harness::{Admin, Client, HANG_LIMIT, Process, Reply, until};
+
+/// The last line of the greeting.
+const READY: &str = "Ctrl-C ends it.";
+/// Enough keys that every node leads some.
+const KEYS: usize = 100;
 
 #[test]
-fn dev_serves_and_ctrl_c_ends_it_clean() {
-    let (_ports, folder) = (its_ports(), folder("dev"));
-    let mut dev = start(&folder);
-    let doors = until(SETTLE_LIMIT, "three client doors answer", || {
-        if let Some(status) = dev.ended() {
-            panic!("it ended with {status}: {}", dev.printed());
-        }
-        let doors: Vec<SocketAddr> =
-            client_doors(&dev.printed()).into_iter().filter(pongs).collect();
-        if doors.len() >= 3 { Ok(doors) } else { Err(format!("answering: {doors:?}")) }
-    });
-    for (at, &door) in doors.iter().enumerate() {
-        let mut one = Client::connect(door);
-        let mut next = Client::connect(doors[(at + 1) % doors.len()]);
+fn dev_shows_a_failover_by_the_commands_that_it_prints() {
+    let mut dev = Dev::start("dev-failover", &[]);
+    let greeting = dev.expect(READY);
+    dev.write_keys(1);
+
+    dev.paste(line_with(&greeting, "kill -9 "));
+    dev.expect("node-2 has exited (signal: 9 (SIGKILL)).");
+    let advice = dev.expect("Failover complete");
+    dev.expect("all 16384 slots are served by node-1 and node-3.");
+    dev.assert_keys(&[1, 3]);
+    dev.assert_keys_over_rest();
+
+    dev.enter(between(&advice, "type `", "`"));
+    dev.expect("node-2 is ready");
+    dev.assert_keys(&[2]);
+    dev.interrupt();
+}
+
+#[test]
+#[ignore = "needs minutes"]
+fn dev_serves_without_input_and_ctrl_c_stops_everything() {
+    let mut dev = Dev::start("dev", &[]);
+    dev.process.close_stdin();
+    let greeting = dev.expect(READY);
+    let nodes: Vec<SocketAddr> = client_addresses(&greeting).into_iter().collect();
+    assert_eq!(nodes.len(), 3, "{greeting}");
+    for (at, &node) in nodes.iter().enumerate() {
+        let mut one = Client::connect(node);
+        let mut next = Client::connect(nodes[(at + 1) % nodes.len()]);
         for number in 0..100 {
             let (key, value) = (format!("dev:{at}:{number}"), format!("{number}"));
             assert_eq!(one.call(&["SET", &key, &value]), Reply::ok());
             assert_eq!(next.call(&["GET", &key]), Reply::bulk(value.as_bytes()));
         }
     }
-    assert!(marked(&folder).len() > 3, "the nodes are processes of their own");
-    assert!(dev.printed().contains("redis-cli"), "it prints commands to try: {}", dev.printed());
-
-    dev.signal_group("INT");
-    let status = dev.wait(END_LIMIT);
-    assert!(status.success(), "Ctrl-C gave {status}: {}", dev.printed());
-    until(Duration::from_secs(5), "nothing is left", || {
-        let left = marked(&folder);
-        if left.is_empty() { Ok(()) } else { Err(format!("still there: {left:?}")) }
-    });
+    assert!(marked(&dev.folder).len() > 4, "the nodes are processes of their own");
+    assert!(greeting.contains("redis-cli"), "it prints commands to try: {greeting}");
+    dev.interrupt();
 }
 
 #[test]
-fn dev_ends_its_nodes_even_when_told_alone() {
-    let (_ports, folder) = (its_ports(), folder("dev-alone"));
-    let mut dev = start(&folder);
-    until(SETTLE_LIMIT, "a client door answers", || {
-        let said = dev.printed();
-        assert!(dev.ended().is_none(), "it ended: {said}");
-        if addresses(&said).iter().any(pongs) { Ok(()) } else { Err(said) }
-    });
-    // As a supervisor does it: the signal reaches the parent and not its children.
-    dev.signal("TERM");
-    dev.wait(END_LIMIT);
-    until(Duration::from_secs(5), "nothing is left", || {
-        let left = marked(&folder);
-        if left.is_empty() { Ok(()) } else { Err(format!("still there: {left:?}")) }
-    });
+#[ignore = "needs minutes"]
+fn dev_restarts_the_first_node_into_the_same_cluster_and_adds_one() {
+    let mut dev = Dev::start("dev-first", &[]);
+    let greeting = dev.expect(READY);
+    let cluster = dev.cluster_id(1);
+    dev.write_keys(1);
+    dev.enter("kill 1");
+    let page = addresses(line_with(&dev.expect("Failover complete"), "Its web page is gone"));
+    assert_eq!(Vec::from_iter(page), [dev.admin(2).0]);
+    assert_eq!(dev.admin(2).get("/").unwrap().0, 200);
+    dev.assert_keys_over_rest();
+    dev.enter("restart 1");
+    dev.expect("node-1 is ready");
+    assert_eq!(dev.cluster_id(1), cluster);
+    dev.assert_keys(&[1]);
+
+    dev.enter("restart 1");
+    dev.expect("node-1 has stopped.");
+    dev.expect("node-1 is ready");
+    assert_eq!(dev.cluster_id(1), cluster);
+    dev.assert_keys(&[1]);
+
+    dev.enter(line_with(&greeting, "add node-4").split(' ').next().unwrap());
+    dev.expect("node-4 is ready");
+    dev.assert_keys(&[4]);
+    dev.interrupt();
 }
 
 #[test]
-fn dev_says_why_it_ends_before_it_stops() {
-    let (_ports, folder) = (its_ports(), folder("dev-killed"));
-    let mut dev = start(&folder);
-    until(SETTLE_LIMIT, "it is ready", || {
-        let said = dev.printed();
-        assert!(dev.ended().is_none(), "it ended: {said}");
-        if said.contains("Ctrl-C ends it.") { Ok(()) } else { Err(said) }
-    });
-    let before = dev.printed().len();
-    let parent = dev.pid();
-    let node = marked(&folder).into_iter().find(|&id| id != parent).expect("a node");
-    run_well(Command::new("kill").args(["-KILL", &node.to_string()]));
-    let status = dev.wait(END_LIMIT);
-    let said = dev.printed().split_off(before);
-    assert_eq!(status.code(), Some(1), "{said}");
-    let reason = said.find(" ended by itself (signal: 9 (SIGKILL))").expect("the reason");
-    let stop = said.find("processes to stop: ").expect("what it does then");
-    assert!(reason < stop, "{said}");
-    assert_eq!(said.matches("ended by itself").count(), 1, "{said}");
+#[ignore = "needs minutes"]
+fn dev_prints_serve_commands_that_work_in_another_directory() {
+    let mut dev = Dev::start("dev-pasted", &["--data-dir", "Ann's keys"]);
+    let greeting = dev.expect(READY);
+    dev.write_keys(1);
+    dev.paste(line_with(&greeting, "kill -9 "));
+    let advice = dev.expect("Failover complete");
+    let line = line_with(&advice, " serve --name node-2 ");
+    assert_eq!(line, line_with(&greeting, " serve --name node-2 "));
+
+    let elsewhere = folder("dev-pasted-elsewhere");
+    let start =
+        |name, line| Process::start(name, shell(&format!("exec {line}"), &elsewhere), &elsewhere);
+    let second = start("node-2", line);
+    dev.expect("node-2 was started outside dev");
+    dev.expect("node-2 is ready");
+    let fourth = start("node-4", line_with(&greeting, " serve --name node-4 "));
+    dev.expect("node-4 is ready");
+    dev.assert_keys(&[2, 4]);
+    assert!(dev.folder.join("Ann's keys/node-4").is_dir());
+
+    dev.enter("kill 4");
+    dev.expect("node-4 was started outside dev: stop it in its own terminal");
+    drop(fourth);
+    dev.expect("node-4 has exited.");
+    dev.expect("all 16384 slots are served by node-1, node-2 and node-3.");
+    dev.interrupt();
+    dev.expect("node-2 keeps running");
+    drop(second);
+
+    fs::remove_file(dev.folder.join("dev.log")).unwrap();
+    let flags = ["--data-dir", "Ann's keys"];
+    let mut dev = Dev::spawn(Command::new(piccolo()), &dev.folder, dev.base_port, &flags);
+    dev.expect("4 nodes are ready");
+    dev.assert_keys(&[1]);
+    dev.interrupt();
 }
 
 #[test]
-fn dev_names_a_taken_port() {
-    let (_ports, folder) = (its_ports(), folder("dev-taken"));
-    let _holder = TcpListener::bind(("127.0.0.1", FIRST_PORT)).unwrap();
-    let mut dev = start(&folder);
-    let status = dev.wait(REFUSE_LIMIT);
-    let said = dev.printed();
-    assert_eq!(status.code(), Some(2), "{said}");
-    assert!(said.contains(&FIRST_PORT.to_string()), "{said}");
-    assert_eq!(said.lines().filter(|line| !line.trim().is_empty()).count(), 1, "{said}");
-    assert_eq!(marked(&folder), BTreeSet::new(), "no node is left behind");
+#[ignore = "needs minutes"]
+fn dev_says_how_to_regain_a_lost_quorum() {
+    let mut dev = Dev::start("dev-quorum", &[]);
+    dev.expect(READY);
+    dev.write_keys(1);
+    dev.enter("kill 2");
+    dev.expect("Failover complete");
+    dev.assert_keys(&[1]);
+    dev.enter("kill 3");
+    dev.expect("Quorum is lost: only node-1 is up.");
+    let said = dev.expect("Still waiting for all slots");
+    assert!(!said.contains("Failover complete"), "{said}");
+    dev.enter("restart 2\nrestart 3");
+    dev.expect("All 16384 slots are served by node-1, node-2 and node-3.");
+    dev.assert_keys(&[1, 2, 3]);
+    dev.interrupt();
 }
 
 #[test]
-fn dev_names_its_page_first_says_what_it_waits_for_and_does_without_rest() {
-    let (_ports, folder) = (its_ports(), folder("dev-no-rest"));
-    let holder = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut command = Command::new(piccolo());
-    command.arg("dev").arg(format!("--rest-port={}", holder.local_addr().unwrap().port()));
-    command.env(MARK, &folder);
-    let mut dev = Process::start("dev", command, &folder);
-    let said = until(SETTLE_LIMIT, "it is ready", || {
-        let said = dev.printed();
-        if said.contains("Ctrl-C ends it.") { Ok(said) } else { Err(said) }
-    });
-    dev.signal_group("INT");
-    assert!(dev.wait(END_LIMIT).success(), "{}", dev.printed());
-    let last_words = dev.printed().split_once("processes to stop").unwrap().1.to_owned();
-    assert!(!last_words.contains("WARN"), "{last_words}");
-    assert!(said.starts_with("Watch the cluster at http://127.0.0.1:7381/\n"), "{said}");
-    for text in ["waiting for node-", "no REST: address in use", "piccolo status"] {
-        assert!(said.contains(text), "{text}: {said}");
+#[ignore = "needs minutes"]
+fn dev_promises_no_failover_with_two_nodes() {
+    let mut dev = Dev::start("dev-two", &["--nodes=2"]);
+    assert!(dev.expect(READY).contains("A failover takes three nodes"));
+    dev.write_keys(1);
+    dev.enter("kill 2");
+    dev.expect("Two nodes have no failover");
+    dev.expect("Still waiting for all slots");
+    dev.enter("restart 2");
+    dev.expect("All 16384 slots are served by node-1 and node-2.");
+    dev.assert_keys(&[1, 2]);
+    dev.interrupt();
+}
+
+#[test]
+#[ignore = "needs minutes"]
+fn dev_keeps_running_when_a_node_leaves() {
+    let mut dev = Dev::start("dev-leave", &["--data-dir=keys"]);
+    dev.expect(READY);
+    dev.write_keys(1);
+    assert_eq!(dev.admin(1).post("/v1/node/leave").unwrap().0, 202);
+    dev.expect("node-1 has stopped.");
+    dev.expect("All 16384 slots are served by node-2 and node-3.");
+    dev.enter("restart 1");
+    dev.expect("node-1 is ready");
+    assert_eq!(dev.cluster_id(1), dev.cluster_id(2));
+    dev.assert_keys(&[1]);
+    dev.interrupt();
+}
+
+#[test]
+fn dev_survives_cerializer_and_wrong_commands_but_not_its_last_node() {
+    let mut dev = Dev::start("dev-one", &["--nodes=1"]);
+    assert!(dev.expect(READY).contains("dev exits with its last node"));
+    dev.write_keys(1);
+    dev.enter("kill rest");
+    dev.expect("cerializer has exited");
+    let advice = dev.expect(" to start it.");
+    dev.enter(between(&advice, "Type `", "`"));
+    dev.expect("cerializer is ready");
+    dev.assert_keys_over_rest();
+
+    let _holder = TcpListener::bind(dev.address(2, 0)).unwrap();
+    for (typed, answer) in [
+        ("GET greeting", "unknown command"),
+        ("kill 2", "there is no node-2"),
+        ("restart 1", "node-1 is the last node"),
+        ("add", "cannot start node-2: address in use"),
+        ("help", "restart N"),
+    ] {
+        dev.enter(typed);
+        dev.expect(answer);
+    }
+
+    dev.enter("kill 1");
+    assert_eq!(dev.wait().code(), Some(1), "{}", dev.process.printed());
+    dev.expect("node-1 has exited (signal: 9 (SIGKILL)).");
+    dev.expect("no node is left: the keys are lost");
+    dev.expect("processes to stop: 1");
+    assert_eq!(dev.process.printed().matches("node-1 has exited").count(), 1);
+}
+
+#[test]
+fn dev_exits_with_0_when_its_last_node_is_shut_down() {
+    let mut dev = Dev::start("dev-shutdown", &["--nodes=1"]);
+    dev.expect(READY);
+    drop(Client::connect(dev.address(1, 0)).try_call(&["SHUTDOWN"]));
+    assert!(dev.wait().success(), "{}", dev.process.printed());
+}
+
+#[test]
+fn dev_leaves_no_process_behind_when_it_is_terminated_or_killed() {
+    for signal in ["TERM", "KILL"] {
+        let mut dev = Dev::start("dev-signalled", &["--nodes=1"]);
+        dev.expect(READY);
+        // As a supervisor does it: the signal reaches the parent and not its children.
+        dev.process.signal(signal);
+        assert_eq!(dev.wait().success(), signal == "TERM", "{}", dev.process.printed());
     }
 }
 
-/// Waits until no other case uses the ports.
-pub(crate) fn its_ports() -> MutexGuard<'static, ()> {
-    PORTS.lock().unwrap_or_else(PoisonError::into_inner)
+#[test]
+fn dev_fails_when_a_node_exits_during_startup() {
+    let mut dev = Dev::start("dev-startup", &["--data-dir=/dev/null"]);
+    assert_eq!(dev.wait().code(), Some(1), "{}", dev.process.printed());
+    dev.expect("ended by itself (exit status: 2): its last words are above");
+}
+
+#[test]
+fn dev_names_a_taken_port_before_it_builds_or_starts_anything() {
+    let (folder, base_port) = (folder("dev-taken"), free_ports());
+    let _holder = TcpListener::bind((Ipv4Addr::LOCALHOST, base_port)).unwrap();
+    let mut dev = Dev::spawn(cargo_run(&folder, "echo built"), &folder, base_port, &[]);
+    let (status, said) = (dev.wait(), dev.process.printed());
+    assert_eq!(status.code(), Some(2), "{said}");
+    assert!(said.contains(&base_port.to_string()), "{said}");
+    assert_eq!(said.lines().filter(|line| !line.trim().is_empty()).count(), 1, "{said}");
+}
+
+#[test]
+#[ignore = "needs minutes"]
+fn dev_names_its_page_first_says_what_it_waits_for_and_does_without_rest() {
+    let (folder, base_port) = (folder("dev-no-rest"), free_ports());
+    let _holder = TcpListener::bind((Ipv4Addr::LOCALHOST, rest_port(base_port))).unwrap();
+    let mut dev = Dev::spawn(Command::new(piccolo()), &folder, base_port, &[]);
+    let said = dev.expect(READY);
+    dev.interrupt();
+    let last_words = dev.process.printed().split_once("processes to stop").unwrap().1.to_owned();
+    assert!(!last_words.contains("WARN"), "{last_words}");
+    let page = format!("Watch the cluster at http://{}/\n", dev.admin(1).0);
+    assert!(said.starts_with(&page), "{said}");
+    for text in ["waiting for node-", "no REST: address in use"] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+    assert!(line_with(&said, " status --admin ").contains("piccolo"), "{said}");
+}
+
+#[test]
+fn dev_builds_cerializer_under_cargo_run() {
+    let folder = folder("dev-cargo");
+    let build = r#"echo "cargo build $* [$CARGO_PKG_NAME]"; ln -s "$BUILT" "a target/release/""#;
+    let mut command = cargo_run(&folder, build);
+    command.env("BUILT", cerializer());
+    let mut dev = Dev::spawn(command, &folder, free_ports(), &["--nodes=1"]);
+    let root = folder.canonicalize().unwrap();
+    dev.expect(&format!(
+        "cargo build --bin cerializer --profile release --manifest-path {0}/Cargo.toml \
+         --target-dir {0}/a target []",
+        root.display()
+    ));
+    let greeting = dev.expect(READY);
+    dev.write_keys(1);
+    dev.assert_keys_over_rest();
+    assert!(dev.paste(line_with(&greeting, " status --admin ")).starts_with("OK"));
+    dev.interrupt();
+}
+
+#[test]
+fn dev_does_without_rest_when_the_build_fails() {
+    let folder = folder("dev-cargo-fails");
+    let mut dev = Dev::spawn(cargo_run(&folder, "exit 101"), &folder, free_ports(), &["--nodes=1"]);
+    dev.expect("no REST: cerializer was not built (exit status: 101): fix `cargo build --bin");
+    dev.expect(READY);
+    dev.interrupt();
+}
+
+#[test]
+fn dev_stops_the_build_at_ctrl_c() {
+    let folder = folder("dev-cargo-interrupted");
+    let command = cargo_run(&folder, "sleep 1000 & echo compiling; wait");
+    let mut dev = Dev::spawn(command, &folder, free_ports(), &[]);
+    dev.expect("compiling");
+    dev.interrupt();
+    assert!(!dev.process.printed().contains("nodes start"), "{}", dev.process.printed());
+}
+
+#[test]
+fn dev_calls_no_cargo_when_installed_or_without_rest() {
+    for is_installed in [true, false] {
+        let (folder, base_port) = (folder("dev-no-cargo"), free_ports());
+        let command = cargo_run(&folder, "echo cargo was called");
+        let mut flags = vec!["--nodes=1"];
+        if is_installed {
+            fs::remove_file(folder.join("a target/release/.cargo-lock")).unwrap();
+        } else {
+            flags.push("--rest-port=0");
+        }
+        let mut dev = Dev::spawn(command, &folder, base_port, &flags);
+        let said = dev.expect(READY);
+        assert!(!said.contains("cargo was called"), "{said}");
+        assert_eq!(said.contains("install it as you installed piccolo"), is_installed, "{said}");
+        dev.interrupt();
+    }
+}
+
+/// `script` gives an interactive bash a terminal, and passes our input on as keystrokes.
+#[test]
+#[ignore = "needs script and bash"]
+fn dev_runs_on_as_a_background_job_of_a_shell() {
+    let (folder, base_port) = (folder("dev-background"), free_ports());
+    let mut terminal = Command::new("script");
+    terminal.args(["-qfc", "exec bash --norc -i", "/dev/null"]).current_dir(&folder);
+    terminal.env(MARK, &folder).env("DEV", piccolo()).env("HISTFILE", "");
+    let process = Process::start_open("terminal", terminal, &folder);
+    let mut dev = Dev { process, folder, base_port, read: 0 };
+    let rest_port = rest_port(base_port);
+    dev.enter(&format!("$DEV dev --nodes=1 --base-port={base_port} --rest-port={rest_port} &"));
+    dev.expect(READY);
+    // The second line waits in the terminal while the first one runs.
+    let typeahead = "sleep 1\nsleep 1; echo job is $(jobs | cut -d' ' -f3).";
+    dev.enter(typeahead);
+    dev.expect("job is Running.");
+
+    dev.enter("fg");
+    dev.expect("dev --nodes=1");
+    dev.enter("help");
+    dev.expect("restart N");
+    dev.press("\x1a");
+    dev.expect("Stopped");
+    dev.enter(&format!("bg; {typeahead}"));
+    dev.expect("job is Running.");
+
+    dev.enter("fg; exit");
+    dev.expect("dev --nodes=1");
+    dev.enter("quit");
+    assert!(dev.wait().success(), "{}", dev.process.printed());
+}
+
+/// A running `piccolo dev` on ports of its own. Nodes are numbered as it names them, from 1.
+struct Dev {
+    process: Process,
+    folder: PathBuf,
+    base_port: u16,
+    /// Bytes of its output that [`Dev::expect`] has passed.
+    read: usize,
+}
+
+impl Dev {
+    #[track_caller]
+    fn start(test: &str, flags: &[&str]) -> Self {
+        Self::spawn(Command::new(piccolo()), &folder(test), free_ports(), flags)
+    }
+
+    #[track_caller]
+    fn spawn(mut piccolo: Command, folder: &Path, base_port: u16, flags: &[&str]) -> Self {
+        piccolo.arg("dev").arg(format!("--base-port={base_port}")).args(flags);
+        if !flags.contains(&"--rest-port=0") {
+            piccolo.arg(format!("--rest-port={}", rest_port(base_port)));
+        }
+        piccolo.env(MARK, folder).current_dir(folder);
+        let process = Process::start_open("dev", piccolo, folder);
+        Self { process, folder: folder.to_owned(), base_port, read: 0 }
+    }
+
+    /// Waits until `text` is printed after the previously expected text. Returns the output from
+    /// that one to this one.
+    #[track_caller]
+    fn expect(&mut self, text: &str) -> String {
+        let passed = until(HANG_LIMIT, &format!("dev prints {text:?}"), || {
+            let exit = self.process.ended();
+            let unread = self.process.printed().split_off(self.read);
+            let end = unread.find(text).map(|at| at + text.len());
+            assert!(end.is_some() || exit.is_none(), "{exit:?} before {text:?}: {unread}");
+            end.map(|end| unread[..end].to_owned()).ok_or(unread)
+        });
+        self.read += passed.len();
+        passed
+    }
+
+    /// Types a line into its standard input.
+    #[track_caller]
+    fn enter(&self, line: &str) {
+        self.press(&format!("{line}\n"));
+    }
+
+    #[track_caller]
+    fn press(&self, keys: &str) {
+        fs::write(format!("/proc/{}/fd/0", self.process.pid()), keys).unwrap();
+    }
+
+    /// Runs a line in another shell; its output.
+    #[track_caller]
+    fn paste(&self, line: &str) -> String {
+        run_well(&mut shell(line, &self.folder))
+    }
+
+    /// Ctrl-C must stop everything.
+    #[track_caller]
+    fn interrupt(&mut self) {
+        self.process.signal_group("INT");
+        let status = self.wait();
+        assert!(status.success(), "Ctrl-C gave {status}: {}", self.process.printed());
+    }
+
+    /// Waits until `dev` and everything that it started have exited.
+    #[track_caller]
+    fn wait(&mut self) -> ExitStatus {
+        let status = self.process.wait(HANG_LIMIT);
+        until(HANG_LIMIT, "no process is left", || {
+            let left = marked(&self.folder);
+            if left.is_empty() { Ok(()) } else { Err(format!("still there: {left:?}")) }
+        });
+        status
+    }
+
+    fn address(&self, node: u16, offset: u16) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.base_port + 10 * (node - 1) + offset).into()
+    }
+
+    fn admin(&self, node: u16) -> Admin {
+        Admin(self.address(node, 2))
+    }
+
+    #[track_caller]
+    fn cluster_id(&self, node: u16) -> String {
+        let (_, body) = until(HANG_LIMIT, "the node answers", || self.admin(node).get("/v1/node"));
+        let status: Value = serde_json::from_str(&body).unwrap();
+        status["cluster"].as_str().expect("the node is in a cluster").to_owned()
+    }
+
+    #[track_caller]
+    fn write_keys(&self, node: u16) {
+        let mut client = Client::connect(self.address(node, 0));
+        for at in 0..KEYS {
+            let reply = call(&mut client, &["SET", &format!("key-{at}"), &at.to_string()]);
+            assert_eq!(reply, Reply::ok(), "key-{at}");
+        }
+    }
+
+    #[track_caller]
+    fn assert_keys(&self, nodes: &[u16]) {
+        for &node in nodes {
+            let mut client = Client::connect(self.address(node, 0));
+            for at in 0..KEYS {
+                let reply = call(&mut client, &["GET", &format!("key-{at}")]);
+                assert_eq!(reply, Reply::bulk(at.to_string().as_bytes()), "node-{node}");
+            }
+        }
+    }
+
+    #[track_caller]
+    fn assert_keys_over_rest(&self) {
+        let rest = Admin((Ipv4Addr::LOCALHOST, rest_port(self.base_port)).into());
+        for at in 0..KEYS {
+            let answer = until(HANG_LIMIT, "REST answers", || {
+                match rest.get(&format!("/v1/kv/key-{at}"))? {
+                    (503 | 504, try_again) => Err(try_again),
+                    answer => Ok(answer),
+                }
+            });
+            assert_eq!(answer, (200, at.to_string()));
+        }
+    }
+}
+
+/// Repeats an idempotent command that timed out in the cluster, as it may on a busy machine.
+#[track_caller]
+fn call(client: &mut Client, command: &[&str]) -> Reply {
+    until(HANG_LIMIT, "the command is executed", || {
+        let reply = client.call(command);
+        let timeouts = ["CLUSTERDOWN", "UNKNOWN"];
+        match reply.error().filter(|error| timeouts.iter().any(|code| error.starts_with(code))) {
+            Some(error) => Err(error.to_owned()),
+            None => Ok(reply),
+        }
+    })
+}
+
+/// `piccolo` as `cargo run --release` starts it in a clone at `folder`, with no cerializer beside
+/// it. Cargo is a shell, so that `cargo build` runs the script `build`.
+fn cargo_run(folder: &Path, build: &str) -> Command {
+    let root = folder.canonicalize().unwrap();
+    let profile = root.join("a target/release");
+    fs::create_dir_all(&profile).unwrap();
+    fs::write(profile.join(".cargo-lock"), "").unwrap();
+    fs::write(root.join("build"), build).unwrap();
+    let program = profile.join("piccolo");
+    if fs::hard_link(piccolo().canonicalize().unwrap(), &program).is_err() {
+        // Copied by this process, the file could be open in another test's fork: ETXTBSY.
+        run_well(Command::new("cp").arg(piccolo()).arg(&program));
+    }
+    let mut command = Command::new(program);
+    command.env("CARGO", "/bin/sh").env("CARGO_PKG_NAME", "piccolo-engine");
+    command.env("CARGO_MANIFEST_DIR", root.join("engine"));
+    command
+}
+
+fn shell(line: &str, folder: &Path) -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", line]).current_dir(folder);
+    shell
+}
+
+/// The first of enough free ports in a row for four nodes, below those that the harness gives out.
+fn free_ports() -> u16 {
+    const BLOCKS: u32 = 100;
+    const BLOCK_PORTS: u16 = 40;
+    /// A block belongs to the test that listens on its last port, which no node uses.
+    static LOCKS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
+    // A trial bind would live on in a process that another test is forking at that moment.
+    let tables = ["tcp", "tcp6", "udp", "udp6"].map(|table| format!("/proc/net/{table}"));
+    let sockets = tables.map(|table| fs::read_to_string(table).unwrap_or_default()).concat();
+    let is_free = |port: u16| !sockets.contains(&format!(":{port:04X} "));
+    let (first, lock) = (0..BLOCKS)
+        .map(|at| 10_000 + ((std::process::id() + at) % BLOCKS) as u16 * BLOCK_PORTS)
+        .filter(|&first| (first..first + BLOCK_PORTS).all(is_free))
+        .find_map(|first| {
+            Some((first, TcpListener::bind((Ipv4Addr::LOCALHOST, first + BLOCK_PORTS - 1)).ok()?))
+        })
+        .expect("a block of free ports");
+    LOCKS.lock().unwrap().push(lock);
+    first
+}
+
+/// In the gap between the first two nodes.
+fn rest_port(base_port: u16) -> u16 {
+    base_port + 5
 }
 
 #[track_caller]
-fn start(folder: &Path) -> Process {
-    let mut command = Command::new(piccolo());
-    command.arg("dev").env(MARK, folder).current_dir(folder);
-    Process::start("dev", command, folder)
+fn line_with<'a>(text: &'a str, part: &str) -> &'a str {
+    let line = text.lines().find(|line| line.contains(part));
+    line.unwrap_or_else(|| panic!("no {part:?} in {text}")).trim()
 }
 
-/// The client doors that `dev` names.
-fn client_doors(text: &str) -> BTreeSet<SocketAddr> {
+#[track_caller]
+fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
+    let found = text.split_once(before).and_then(|(_, rest)| rest.split_once(after));
+    found.unwrap_or_else(|| panic!("no {before:?} in {text}")).0
+}
+
+/// The client addresses that `dev` names.
+fn client_addresses(text: &str) -> BTreeSet<SocketAddr> {
     let found = text.match_indices("  clients ").map(|(at, mark)| &text[at + mark.len()..]);
     found.filter_map(|rest| rest.split_whitespace().next()?.parse().ok()).collect()
 }
@@ -155,13 +572,6 @@ fn addresses(text: &str) -> BTreeSet<SocketAddr> {
         &rest[..end.unwrap_or(rest.len())]
     });
     words.filter_map(|word| word.trim_end_matches(['.', ':']).parse().ok()).collect()
-}
-
-/// Whether a Redis client is answered there.
-fn pongs(address: &SocketAddr) -> bool {
-    let Ok(mut client) = Client::try_connect(*address) else { return false };
-    drop(client.stream().set_read_timeout(Some(Duration::from_secs(2))));
-    client.try_call(&["PING"]).is_ok_and(|reply| reply == Reply::Simple("PONG".to_owned()))
 }
 
 /// Ids of all processes that carry the mark of `folder` in their environment, zombies left out:
@@ -191,7 +601,7 @@ fn marked_processes_are_found() {
     command.arg("1000").env(MARK, &folder);
     let process = Process::start("sleep", command, &folder);
     // The kernel shows an environment a moment after it has said that the program runs.
-    until(Duration::from_secs(5), "the process is found", || {
+    until(HANG_LIMIT, "the process is found", || {
         let found = marked(&folder);
         if found == BTreeSet::from([process.pid()]) { Ok(()) } else { Err(format!("{found:?}")) }
     });

@@ -6,17 +6,12 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use piccolo_ring::placement::{Candidate, Placement};
 use piccolo_schema::ids::{NodeId, Slot};
 
-use crate::dev::its_ports;
 use crate::harness::process::{MARK, folder, piccolo, run_well};
-use crate::harness::{Admin, Process, until};
-
-/// How long something of the guide may take to be ready, or to end.
-const LIMIT: Duration = Duration::from_mins(2);
+use crate::harness::{Admin, HANG_LIMIT, Process, until};
 
 /// The examples of a page: every line between fences, continued lines joined, comments behind two
 /// spaces cut off.
@@ -64,20 +59,18 @@ fn admin(command: &str) -> Admin {
 }
 
 #[test]
+#[ignore = "needs redis-cli, curl and the default ports"]
 fn a_new_user_gets_on_by_the_guide() {
-    let (_ports, folder) = (its_ports(), folder("guide"));
+    let folder = folder("guide");
     let examples = examples("getting-started.md");
     let with = |start: &str| -> Vec<&String> {
         examples.iter().filter(|line| line.starts_with(start)).collect()
     };
 
-    assert_eq!(with("cargo build --release").len(), 1);
-    assert_eq!(with("target/release/piccolo dev").len(), 1);
-    let mut dev = Process::start("dev", shell("piccolo dev", &folder), &folder);
-    until(LIMIT, "dev is ready", || {
-        let said = dev.printed();
-        if said.contains("Ctrl-C ends it.") { Ok(()) } else { Err(said) }
-    });
+    assert_eq!(with("cargo run --release -- dev").len(), 1);
+    let mut dev = Process::start_open("dev", shell("piccolo dev", &folder), &folder);
+    dev.wait_for_output("Ctrl-C ends it.");
+    assert!(dev.printed().starts_with("Watch the cluster at http://127.0.0.1:7381/\n"));
     let tries = [with("redis-cli"), with("curl http://127.0.0.1:8080")].concat();
     assert!(tries.len() >= 4, "{examples:?}");
     for command in tries {
@@ -85,8 +78,15 @@ fn a_new_user_gets_on_by_the_guide() {
         let expected = ["OK", "good day", "greeting"];
         assert!(expected.iter().any(|text| said.starts_with(text)), "{command} said {said}");
     }
+    for (start, outcome) in
+        [("kill", "Failover complete"), ("restart", "node-2 is ready"), ("add", "node-4 is ready")]
+    {
+        let typed = with(start).first().map(|line| format!("{line}\n")).expect("an example");
+        fs::write(format!("/proc/{}/fd/0", dev.pid()), typed).unwrap();
+        dev.wait_for_output(outcome);
+    }
     dev.signal_group("INT");
-    assert!(dev.wait(LIMIT).success(), "{}", dev.printed());
+    assert!(dev.wait(HANG_LIMIT).success(), "{}", dev.printed());
 
     let mut nodes = Vec::new();
     for command in with("piccolo serve") {
@@ -95,7 +95,7 @@ fn a_new_user_gets_on_by_the_guide() {
         }
         let name = format!("node-{}", nodes.len());
         nodes.push(Process::start(&name, shell(command, &folder), &folder));
-        until(LIMIT, &format!("{name} is ready"), || admin(command).ready());
+        until(HANG_LIMIT, &format!("{name} is ready"), || admin(command).ready());
     }
     assert_eq!(nodes.len(), 2, "{examples:?}");
     let asked =
@@ -110,7 +110,7 @@ fn a_new_user_gets_on_by_the_guide() {
     for command in with("piccolo leave") {
         run_well(&mut shell(command, &folder));
     }
-    let left = nodes.pop().map(|mut node| node.wait(LIMIT));
+    let left = nodes.pop().map(|mut node| node.wait(HANG_LIMIT));
     assert!(left.is_some_and(|status| status.success()));
 }
 
