@@ -8,18 +8,13 @@ use std::time::Duration;
 use crate::harness::process::{MARK, folder, piccolo};
 use crate::harness::resp::command;
 use crate::harness::tools::RedisServer;
-use crate::harness::{Client, Cluster, Node, Process, Reply, until};
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Process, Reply, until};
 
-/// How long a node may take to close a connection whose protocol is broken.
-const CLOSE_LIMIT: Duration = Duration::from_secs(5);
-/// How long a process with a wrong command line may take to say so.
-const REFUSE_LIMIT: Duration = Duration::from_secs(30);
 /// Bytes of the largest value, as documented.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 /// How often a value may be stored whose fate is unknown.
 const STORE_TRIES: usize = 5;
-/// How long a client that never reads may stay, and what it may cost meanwhile.
-const RUDE_LIMIT: Duration = Duration::from_mins(2);
+/// What a client that never reads may cost.
 const RUDE_BYTES_MAX: u64 = 512 << 20;
 
 /// Bytes of an inline command that no server takes; Redis takes 64 KiB.
@@ -64,8 +59,9 @@ const WRONG: &[(&[&str], &str)] = &[
 ];
 
 #[test]
+#[ignore = "needs redis-server"]
 fn broken_protocol_is_answered_in_the_words_of_redis() {
-    let reference = RedisServer::start();
+    let reference = RedisServer::start("");
     answers_broken_protocol(reference.address);
     let cluster = Cluster::start("broken", 1, &[]);
     answers_broken_protocol(cluster.nodes[0].client);
@@ -73,8 +69,9 @@ fn broken_protocol_is_answered_in_the_words_of_redis() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn wrong_commands_leave_the_connection_whole() {
-    let reference = RedisServer::start();
+    let reference = RedisServer::start("");
     answers_wrong_commands(reference.address);
     let cluster = Cluster::start("wrong", 1, &[]);
     answers_wrong_commands(cluster.nodes[0].client);
@@ -94,7 +91,7 @@ fn random_bytes_at_every_door_harm_nobody() {
                 // The node may close in the middle of it.
                 drop(client.stream().write_all(&noise));
                 drop(client.stream().shutdown(std::net::Shutdown::Write));
-                assert!(client.closes_within(CLOSE_LIMIT * 4), "{door} keeps a broken connection");
+                assert!(client.closes_within(HANG_LIMIT), "{door} keeps a broken connection");
             }
         }
     }
@@ -114,12 +111,13 @@ fn web_pages_cannot_speak_to_the_client_door() {
         let mut client = cluster.nodes[0].connect();
         client.send(head.as_bytes()).unwrap();
         drop(client.send(b"\r\nSET stolen 1\r\n"));
-        assert!(client.closes_within(CLOSE_LIMIT), "{head:?} was not closed");
+        assert!(client.closes_within(HANG_LIMIT), "{head:?} was not closed");
     }
     assert_eq!(cluster.nodes[0].connect().call(&["EXISTS", "stolen"]), Reply::Integer(0));
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn the_largest_value_passes_and_a_larger_one_is_refused() {
     let cluster = Cluster::start("largest", 3, &[]);
     let mut value = vec![b'v'; VALUE_BYTES_MAX];
@@ -174,6 +172,7 @@ fn a_full_node_refuses_and_goes_on() {
 }
 
 #[test]
+#[ignore = "needs minutes"]
 fn a_client_that_never_reads_is_cut_off() {
     let cluster = Cluster::start("rude", 1, &[]);
     let node = &cluster.nodes[0];
@@ -190,7 +189,7 @@ fn a_client_that_never_reads_is_cut_off() {
     // Ten gigabytes of replies are asked for; the node stops reading, so this may end half-way.
     drop(rude.stream().write_all(&named));
     let mut seen = false;
-    until(RUDE_LIMIT, "the client that never reads is gone", || {
+    until(HANG_LIMIT, "the client that never reads is gone", || {
         let grown = node.running().resident_bytes().saturating_sub(before);
         assert!(grown < RUDE_BYTES_MAX, "it costs {} MiB", grown >> 20);
         let clients = polite.call(&["CLIENT", "LIST"]).text();
@@ -276,6 +275,7 @@ fn a_taken_port_is_named() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_second_node_under_a_live_name_is_refused() {
     let cluster = Cluster::start("twice", 2, &[]);
     let seeds = cluster.seeds();
@@ -305,7 +305,7 @@ fn answers_broken_protocol(node: SocketAddr) {
         let reply = client.receive().unwrap_or_else(|error| panic!("{shown:?}: {error}"));
         let text = reply.error().unwrap_or_default();
         assert!(text.starts_with(wanted), "{shown:?} gave {reply:?}, not {wanted}");
-        assert!(client.closes_within(CLOSE_LIMIT), "{shown:?} was not closed");
+        assert!(client.closes_within(HANG_LIMIT), "{shown:?} was not closed");
     }
     let mut client = Client::connect(node);
     drop(client.send(&vec![b'x'; INLINE_BYTES]));
@@ -340,7 +340,7 @@ fn gives_up(mut command: Command, code: i32, named: &str) {
     command.env(MARK, &folder);
     let shown = format!("{command:?}");
     let mut process = Process::start("refused", command, &folder);
-    let status = process.wait(REFUSE_LIMIT);
+    let status = process.wait(HANG_LIMIT);
     let said = process.printed();
     let counts = |line: &&str| !line.trim().is_empty() && !line.contains("Z INFO  ");
     let lines = said.lines().filter(counts).count();

@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::harness::cluster::SETTLE_LIMIT;
 use crate::harness::process::{run_well, rust_clients};
 use crate::harness::tools::{python, redis as tool, script};
-use crate::harness::{Client, Cluster, Node, Reply, until};
+use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
 
 const BENCHMARK_TESTS: &str = "ping,set,get,incr,lpush,rpop,sadd,hset,spop,zadd,zpopmin,mset";
 
@@ -13,15 +13,17 @@ const BENCHMARK_TESTS: &str = "ping,set,get,incr,lpush,rpop,sadd,hset,spop,zadd,
 const BENCHMARK_REQUESTS: &str = "15000";
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_speaks_both_protocols() {
     let cluster = Cluster::start("redis-cli", 3, &[]);
     for (node, protocol) in cluster.nodes.iter().zip(["-2", "-3", "-3"]) {
         let cli = |args: &[&str]| cli(node, protocol, args);
         assert_eq!(cli(&["PING"]), "PONG");
+        let watch = Stopwatch::start();
         assert_eq!(cli(&["SET", "greeting", "good day", "EX", "1000"]), "OK");
         assert_eq!(cli(&["GET", "greeting"]), "good day");
-        let left: u32 = cli(&["TTL", "greeting"]).parse().unwrap();
-        assert!((990..=1000).contains(&left), "TTL {left}");
+        let left: u64 = cli(&["TTL", "greeting"]).parse().unwrap();
+        assert!((999 - watch.passed().as_secs()..=1000).contains(&left), "TTL {left}");
         assert_eq!(cli(&["MSET", "m1", "1", "m2", "2", "m3", "3"]), "OK");
         assert_eq!(cli(&["MGET", "m1", "m2", "none", "m3"]), "1\n2\n\n3");
         assert_eq!(cli(&["INCRBYFLOAT", "m1", "0.5"]), "1.5");
@@ -36,6 +38,7 @@ fn redis_cli_speaks_both_protocols() {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_shows_refusals_as_redis_does() {
     let cluster = Cluster::start("redis-cli-refusals", 1, &[]);
     let node = &cluster.nodes[0];
@@ -52,6 +55,7 @@ fn redis_cli_shows_refusals_as_redis_does() {
 }
 
 #[test]
+#[ignore = "needs python with redis-py"]
 fn redis_py_works_with_its_default_pipelines() {
     let cluster = Cluster::start("redis-py", 3, &[]);
     let ports: Vec<String> =
@@ -61,6 +65,7 @@ fn redis_py_works_with_its_default_pipelines() {
 }
 
 #[test]
+#[ignore = "needs piccolo-rust-clients"]
 fn redis_rs_works() {
     let cluster = Cluster::start("redis-rs", 3, &[]);
     let nodes = cluster.nodes.iter().map(|node| node.client.to_string());
@@ -69,8 +74,9 @@ fn redis_rs_works() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_node_that_leaves_takes_clients_of_a_cluster_in_until_it_has_sent_them_on() {
-    let mut cluster = Cluster::start("redis-cluster-leave", 2, &[]);
+    let mut cluster = Cluster::start_paced("redis-cluster-leave", 2, &[]);
     let leaver = &cluster.nodes[1];
     let door = leaver.cluster_client;
     let ask = |key: &str| Client::connect(door).call(&["GET", key]);
@@ -93,6 +99,7 @@ fn a_node_that_leaves_takes_clients_of_a_cluster_in_until_it_has_sent_them_on() 
 }
 
 #[test]
+#[ignore = "needs redis-benchmark"]
 fn redis_benchmark_meets_no_error() {
     let cluster = Cluster::start("redis-benchmark", 3, &[]);
     for pipeline in ["1", "16"] {

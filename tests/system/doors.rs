@@ -9,9 +9,9 @@ use std::process::{Command, Stdio};
 
 use piccolo_client::{Call, Client, Options, Outcome, SetHow};
 
-use crate::harness::process::{MARK, cerializer, run_well};
+use crate::harness::process::run_well;
 use crate::harness::tools::{python, script};
-use crate::harness::{Cluster, Process, Reply, ports, until};
+use crate::harness::{Cluster, Reply, rest};
 use crate::real_input::{ALL, dump, load, read_back};
 use crate::traffic::Records;
 
@@ -19,10 +19,9 @@ use crate::traffic::Records;
 const BATCH: usize = 500;
 /// Records that go through REST: each takes two requests, one after the other.
 const REST_RECORDS: usize = 10_000;
-/// How long cerializer may take to be ready.
-const READY_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 #[test]
+#[ignore = "needs apt-cache, redis-cli, curl and python with redis-py"]
 fn records_go_in_and_out_by_every_door() {
     let cluster = Cluster::start("doors", 3, &[]);
     let records = dump(&cluster.folder, ALL);
@@ -105,17 +104,7 @@ fn by_native_client(cluster: &Cluster, records: &Records) {
 /// `curl --config` through cerializer.
 #[track_caller]
 fn by_rest(cluster: &Cluster, folder: &Path, count: usize) {
-    let address = SocketAddr::from(([127, 0, 0, 1], ports::free()));
-    let nodes: Vec<String> = cluster.live().map(|node| node.client.to_string()).collect();
-    let mut command = Command::new(cerializer());
-    command.args(["--listen", &address.to_string(), "--nodes", &nodes.join(",")]);
-    command.env(MARK, &cluster.folder);
-    let _front = Process::start("cerializer", command, &cluster.folder);
-    until(READY_LIMIT, "cerializer is ready", || {
-        let url = format!("http://{address}/readyz");
-        let status = Command::new("curl").args(["--silent", "--fail", &url]).output().unwrap();
-        if status.status.success() { Ok(()) } else { Err("not ready".to_owned()) }
-    });
+    let (address, _cerializer) = rest::start(cluster, &[]);
     let place = address.to_string();
     let mut write = Command::new(python());
     let said = run_well(write.arg(script("rest_records.py")).arg(folder).arg(place));

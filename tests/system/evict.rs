@@ -1,11 +1,9 @@
 //! Caches: nodes that are written to with more than they may hold.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use crate::harness::process::show;
-use crate::harness::{Cluster, Node, Reply, until};
+use crate::harness::{Cluster, HANG_LIMIT, Node, Reply, until};
 
 /// Bytes that a node may hold.
 pub(crate) const LIMIT: u64 = 16 << 20;
@@ -29,19 +27,19 @@ fn a_full_node_takes_twice_its_memory() {
 
 /// At last one of them may hold less: those who lead what it has copies of make the room.
 #[test]
+#[ignore = "needs an optimized build"]
 fn full_copies_stay_equal_and_the_smallest_node_has_room_made_by_the_others() {
     let cluster = Cluster::start("evict-three", 3, &CACHE);
-    cluster.settle();
     let most = write(&cluster, 0, 2 * LIMIT);
     assert!(most < HELD_MAX, "{most} of the limit");
-    until(Duration::from_secs(10), "copies are equal", || {
+    until(HANG_LIMIT, "copies are equal", || {
         let held = held(&cluster);
         let same = held.iter().all(|bytes| *bytes == held[0] && *bytes > LIMIT / 10 * 8);
         if same { Ok(()) } else { Err(format!("{held:?}")) }
     });
     let small = cluster.nodes[2].connect().call(&["CONFIG", "SET", "maxmemory", "8mb"]);
     assert_eq!(small, Reply::ok());
-    until(Duration::from_secs(20), "the others make room", || {
+    until(HANG_LIMIT, "the others make room", || {
         let held = held(&cluster)[2];
         if held <= LIMIT / 2 { Ok(()) } else { Err(format!("{held} bytes")) }
     });

@@ -2,15 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
-use crate::harness::cluster::SETTLE_LIMIT;
 use crate::harness::process::folder;
-use crate::harness::{Cluster, Node, until};
-
-/// How long the node that is in the wrong may go on, on a busy machine: it needs some two seconds
-/// to be sure.
-const STOP_LIMIT: Duration = Duration::from_secs(15);
+use crate::harness::{Cluster, HANG_LIMIT, Node, until};
 
 /// Nodes on loopback with one command line, of which two make a cluster.
 fn founders(names: &[&str], case: &str) -> Cluster {
@@ -28,7 +22,7 @@ fn founders(names: &[&str], case: &str) -> Cluster {
 /// Waits for a node to end by itself with 2, and says what it printed.
 fn ends(node: &mut Node) -> String {
     let mut process = node.process.take().expect("the node runs");
-    let status = process.wait(STOP_LIMIT);
+    let status = process.wait(HANG_LIMIT);
     let printed = process.printed();
     assert_eq!(status.code(), Some(2), "{printed}");
     printed
@@ -38,7 +32,7 @@ fn ends(node: &mut Node) -> String {
 fn writes(address: SocketAddr) -> bool {
     let Ok(mut stream) = TcpStream::connect(address) else { return false };
     let mut reply = [0; 3];
-    stream.set_read_timeout(Some(Duration::from_secs(2))).expect("a timeout");
+    stream.set_read_timeout(Some(HANG_LIMIT)).expect("a timeout");
     stream.write_all(b"SET k v\r\n").is_ok()
         && stream.read_exact(&mut reply).is_ok()
         && reply == *b"+OK"
@@ -47,6 +41,7 @@ fn writes(address: SocketAddr) -> bool {
 /// One node of three is stopped while the others are killed and make a cluster anew. When it goes
 /// on it is the one that ends, and the keys written since are all there.
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_stale_node_ends_and_not_the_cluster_that_began_anew() {
     let mut cluster = founders(&["a", "b", "c"], "stale");
     cluster.settle();
@@ -78,13 +73,18 @@ fn a_stale_node_ends_and_not_the_cluster_that_began_anew() {
 
 /// A member started with `--create` beside its cluster ends, and says where it belongs.
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_member_created_beside_its_cluster_ends() {
     let mut cluster = Cluster::start("created", 2, &[]);
+    // Node a serves until node b speaks to it.
+    cluster.nodes[1].running().signal("STOP");
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     let address = cluster.nodes[0].client;
-    until(STOP_LIMIT, "it serves", || if writes(address) { Ok(()) } else { Err("no".into()) });
+    until(HANG_LIMIT, "it serves", || if writes(address) { Ok(()) } else { Err("no".into()) });
     let mut standing = TcpStream::connect(address).expect("it serves");
+    standing.set_read_timeout(Some(HANG_LIMIT)).expect("a timeout");
+    cluster.nodes[1].running().signal("CONT");
     // It closes its clients first. From then on what it said would be lost for sure.
     while standing.read(&mut [0]).is_ok_and(|bytes| bytes > 0) {}
     while TcpStream::connect(address).is_ok() {
@@ -98,6 +98,7 @@ fn a_member_created_beside_its_cluster_ends() {
 
 /// `--join` with members of two clusters, both of which answer at once: the newcomer names both.
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_newcomer_between_two_clusters_harms_neither() {
     let (first, second) = (Cluster::start("one", 1, &[]), Cluster::start("other", 1, &[]));
     let seeds = format!("{},{}", first.seeds(), second.seeds());
@@ -118,9 +119,6 @@ fn a_hangup_ends_no_node() {
     let cluster = Cluster::start("hangup", 1, &[]);
     let node = &cluster.nodes[0];
     node.running().signal("HUP");
-    until(SETTLE_LIMIT, "it says so", || {
-        let printed = node.running().printed();
-        if printed.contains("SIGHUP: there is no --cluster-key") { Ok(()) } else { Err(printed) }
-    });
+    node.running().wait_for_output("SIGHUP: there is no --cluster-key");
     assert_eq!(node.connect().call(&["PING"]).text(), "PONG");
 }

@@ -1,10 +1,8 @@
 //! A node that may hold less than the others.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
-use crate::harness::{Cluster, Node, Reply, until};
+use crate::harness::{Cluster, HANG_LIMIT, Node, Reply, until};
 
 /// Bytes that the small node may hold.
 const SMALL: u64 = 8 << 20;
@@ -16,6 +14,7 @@ const LATE: u64 = 64 << 20;
 
 /// Who follows takes what its leader took: so the leader must know.
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_full_copy_refuses_writes_wherever_the_slot_is_led() {
     let mut cluster = Cluster::start("full", 2, &[]);
     let small = cluster.add(&["--max-memory", "8m"]);
@@ -36,7 +35,7 @@ fn a_full_copy_refuses_writes_wherever_the_slot_is_led() {
     let held = bytes(&cluster.nodes[small]);
     assert!((SMALL..SMALL + LATE).contains(&held), "{held} bytes");
     assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
-    until(Duration::from_secs(10), "there is room again", || {
+    until(HANG_LIMIT, "there is room again", || {
         let reply = client.call(&["SET", "k", "v"]);
         if reply == Reply::ok() { Ok(()) } else { Err(format!("{reply:?}")) }
     });

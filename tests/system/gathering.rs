@@ -42,8 +42,9 @@ const FORMS: [&str; 26] = [
 ];
 
 #[test]
+#[ignore = "needs redis-server"]
 fn pipelines_and_transactions_over_three_nodes_get_the_replies_of_redis() {
-    let (cluster, redis) = (Cluster::start("gathering", 3, &[]), RedisServer::start());
+    let (cluster, redis) = (Cluster::start("gathering", 3, &[]), RedisServer::start(""));
     let given = env::var("PICCOLO_SEED").ok().map(|seed| seed.parse().unwrap());
     for seed in given.map_or(0..SEEDS, |seed| seed..seed + 1) {
         let mut chance = Chance(seed);

@@ -15,6 +15,7 @@ fn they_stand_here_as_on_the_page() {
 }
 
 #[test]
+#[ignore = "needs piccolo-rust-clients"]
 fn each_connects_and_counts() {
     let cluster = Cluster::start("guide-in-rust", 2, &["--replicas", "1"]);
     let [a, b] = [0, 1].map(|at| &cluster.nodes[at]);

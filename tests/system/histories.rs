@@ -15,7 +15,7 @@ use piccolo_tests::sharing::Sharing;
 use piccolo_tests::timeline::Timeline;
 
 use crate::harness::cluster::PASSWORD;
-use crate::harness::{Client, Reply, Stopwatch};
+use crate::harness::{Client, HANG_LIMIT, Reply, Stopwatch, until};
 
 /// Keys in use at a time. With fewer too much happens at once to be judged.
 const KEYS: usize = 6;
@@ -62,6 +62,15 @@ impl Sharers {
             std::thread::spawn(move || board.ask_until_over(at))
         };
         Self { threads: (0..CLIENTS).map(thread).collect(), board }
+    }
+
+    /// Waits until the clients have made more than so many calls in all.
+    #[track_caller]
+    pub(crate) fn wait_for_calls(&self, calls: usize) {
+        until(HANG_LIMIT, "the clients have made enough calls", || {
+            let made = self.board.note(|_, sharing| sharing.calls());
+            (made > calls).then_some(()).ok_or(format!("{made} calls"))
+        });
     }
 
     /// Ends the clients and judges what they were told.

@@ -4,27 +4,25 @@
 
 mod collections;
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 use std::{env, fs};
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use crate::harness::process::{folder, piccolo, run, show};
-use crate::harness::{Client, Node, Process, Reply, ports, until};
+use crate::harness::tools::RedisServer;
+use crate::harness::{Client, HANG_LIMIT, Node, Process, Reply, ports, until};
 
-const LIMIT: Duration = Duration::from_mins(1);
 /// The year 2100, in milliseconds.
 const FAR: usize = 4_102_444_800_000;
 
 #[test]
+#[ignore = "needs redis-server"]
 fn every_string_arrives_with_its_time_to_live_and_the_rest_is_counted() {
     let count = env::var("PICCOLO_IMPORT_KEYS").map_or(5000, |keys| keys.parse().unwrap());
     let (mut redis, node) =
-        (Redis::start("--maxmemory-policy allkeys-lfu --databases 33"), node(&[]));
+        (RedisServer::start("--maxmemory-policy allkeys-lfu --databases 33"), node(&[]));
     let keys = redis.set_strings(count);
     redis.set_other_types();
     redis.tell("SELECT 32; SET elsewhere 1; SELECT 0");
@@ -42,8 +40,9 @@ fn every_string_arrives_with_its_time_to_live_and_the_rest_is_counted() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn neither_ended_keys_nor_databases_beside_the_chosen_one_are_missed() {
-    let (mut redis, node) = (Redis::start(""), node(&[]));
+    let (mut redis, node) = (RedisServer::start(""), node(&[]));
     redis.tell(
         "DEBUG SET-ACTIVE-EXPIRE 0; SET a 1; SELECT 2; SET b 2; SET c 3 PX 1; DEBUG SLEEP 0.01",
     );
@@ -53,8 +52,9 @@ fn neither_ended_keys_nor_databases_beside_the_chosen_one_are_missed() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn each_database_keeps_its_number_unless_the_target_names_another() {
-    let (mut redis, node) = (Redis::start(""), node(&[]));
+    let (mut redis, node) = (RedisServer::start(""), node(&[]));
     redis.tell("SET k 0; SELECT 3; SET k 3; SELECT 15; SET k 15");
     let mut client = node.connect();
     for source in [redis.save(), redis.url()] {
@@ -73,8 +73,9 @@ fn each_database_keeps_its_number_unless_the_target_names_another() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn what_is_too_long_for_the_target_is_counted() {
-    let (mut redis, node) = (Redis::start(""), node(&["--value-bytes-max", "1m"]));
+    let (mut redis, node) = (RedisServer::start(""), node(&["--value-bytes-max", "1m"]));
     redis.tell("SETRANGE fits 1048575 x; SETRANGE long 1048576 x");
     redis.tell(&format!("SET {} v", "k".repeat(65_537)));
     for source in [redis.save(), redis.url()] {
@@ -84,8 +85,9 @@ fn what_is_too_long_for_the_target_is_counted() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_bad_file_gets_one_line_and_changes_nothing() {
-    let (mut redis, node) = (Redis::start(""), node(&[]));
+    let (mut redis, node) = (RedisServer::start(""), node(&[]));
     redis.tell("DEBUG POPULATE 3000");
     let path = redis.save();
     let whole = fs::read(&path).unwrap();
@@ -108,8 +110,9 @@ fn a_bad_file_gets_one_line_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn passwords_are_used_and_never_shown() {
-    let (mut redis, node) = (Redis::start(""), node(&["--requirepass", "secret"]));
+    let (mut redis, node) = (RedisServer::start(""), node(&["--requirepass", "secret"]));
     redis.tell("SET k v; ACL SETUSER anna on >secret@ ~* +@read +info +select");
     let from = format!("redis://anna:secret%40@{}", redis.address);
     let to = format!("redis://:secret@{}", node.client);
@@ -129,14 +132,16 @@ fn passwords_are_used_and_never_shown() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_server_without_pexpiretime_gives_its_times_to_live_too() {
-    let (mut redis, node) = (Redis::start("--rename-command PEXPIRETIME hidden"), node(&[]));
+    let (mut redis, node) = (RedisServer::start("--rename-command PEXPIRETIME hidden"), node(&[]));
     redis.tell("SET k v EX 1000");
     says(&mut import(&redis.url(), &node), 0, "1 with a time to live");
     assert!(matches!(node.connect().call(&["TTL", "k"]), Reply::Integer(900..=1000)));
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_full_target_is_reported_with_how_far_it_came() {
     let (redis, node) = too_much();
     let said = says(import(&redis.url(), &node).args(["--wait", "0"]), 1, "it is full");
@@ -144,35 +149,38 @@ fn a_full_target_is_reported_with_how_far_it_came() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_full_target_and_a_lost_connection_are_waited_out() {
     let (mut redis, node) = too_much();
     let mut import = waiting_import(&redis, &node);
     redis.tell("CLIENT KILL TYPE normal");
     assert_eq!(node.connect().call(&["CONFIG", "SET", "maxmemory", "1gb"]), Reply::ok());
-    assert!(import.wait(LIMIT).success() && import.printed().contains("imported 240 keys"));
+    assert!(import.wait(HANG_LIMIT).success() && import.printed().contains("imported 240 keys"));
     assert_eq!(size(&node), 240);
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_target_that_comes_back_empty_is_no_success() {
     let (redis, mut node) = too_much();
     let mut import = waiting_import(&redis, &node);
     node.kill();
     node.start();
-    assert!(!import.wait(LIMIT).success() && import.printed().contains("was restarted"));
+    assert!(!import.wait(HANG_LIMIT).success() && import.printed().contains("was restarted"));
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn one_node_of_a_redis_cluster_leads_to_all_its_keys() {
     let buses = [ports::free(), ports::free()];
     let [mut one, mut two] =
-        buses.map(|bus| Redis::start(&format!("--cluster-enabled yes --cluster-port {bus}")));
+        buses.map(|bus| RedisServer::start(&format!("--cluster-enabled yes --cluster-port {bus}")));
     one.tell("CLUSTER ADDSLOTSRANGE 0 8000");
     two.tell("CLUSTER ADDSLOTSRANGE 8001 16383");
     one.tell(&format!("CLUSTER MEET 127.0.0.1 {} {}", two.address.port(), buses[1]));
     let node = node(&[]);
     for (redis, key) in [(&mut one, "b"), (&mut two, "a")] {
-        until(LIMIT, "the cluster takes keys", || {
+        until(HANG_LIMIT, "the cluster takes keys", || {
             redis.client.call(&["SET", key, "v"]).error().map_or(Ok(()), |text| Err(text.into()))
         });
     }
@@ -180,29 +188,8 @@ fn one_node_of_a_redis_cluster_leads_to_all_its_keys() {
     assert_eq!(size(&node), 2);
 }
 
-/// A redis-server with flags and a folder of its own.
-struct Redis {
-    address: SocketAddr,
-    client: Client,
-    folder: PathBuf,
-    _process: Process,
-}
-
-impl Redis {
-    fn start(flags: &str) -> Self {
-        let (address, folder) =
-            (SocketAddr::from(([127, 0, 0, 1], ports::free())), folder("import"));
-        let mut command = Command::new("redis-server");
-        command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
-        command.args(["--enable-debug-command", "yes"]).args(flags.split_whitespace());
-        command.current_dir(&folder);
-        let process = Process::start("redis-server", command, &folder);
-        let client = until(LIMIT, "redis-server answers", || {
-            Client::try_connect(address).map_err(|error| error.to_string())
-        });
-        Self { address, client, folder, _process: process }
-    }
-
+/// What these tests do with the source.
+impl RedisServer {
     fn url(&self) -> String {
         format!("redis://{}", self.address)
     }
@@ -265,24 +252,19 @@ fn value(at: usize) -> Vec<u8> {
 }
 
 fn node(flags: &[&str]) -> Node {
-    let mut node = Node::new("target", &folder("import")).flags(["--create"]).flags(flags.to_vec());
-    node.start();
-    node.wait_ready();
-    node
+    Node::alone("import", flags)
 }
 
 /// A source of 12 MB, and a target for 8.
-fn too_much() -> (Redis, Node) {
-    let mut redis = Redis::start("");
+fn too_much() -> (RedisServer, Node) {
+    let mut redis = RedisServer::start("");
     redis.tell("DEBUG POPULATE 240 key 50000");
     (redis, node(&["--max-memory", "8m"]))
 }
 
-fn waiting_import(redis: &Redis, node: &Node) -> Process {
+fn waiting_import(redis: &RedisServer, node: &Node) -> Process {
     let process = Process::start("import", import(&redis.url(), node), &redis.folder);
-    until(LIMIT, "the import waits", || {
-        if process.printed().contains("waiting") { Ok(()) } else { Err(process.printed()) }
-    });
+    process.wait_for_output("waiting");
     process
 }
 

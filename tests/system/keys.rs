@@ -8,21 +8,18 @@ use std::time::Duration;
 
 use crate::harness::process::{folder, run};
 use crate::harness::wait::pass;
-use crate::harness::{Client, Cluster, Node, Reply, until};
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, until};
 
 const OLD: &str = "000102030405060708090a0b0c0d0e0f";
 const NEW: &str = "f0e0d0c0b0a090807060504030201000";
 
-/// How long a node may take to read its file again.
-const READ_LIMIT: Duration = Duration::from_secs(10);
 /// Within which nodes would have held one dead that they do not understand any more.
 const DEATH: Duration = Duration::from_secs(6);
-/// How long a node without the key is watched: it says after 10 s that it finds no cluster.
-const STRANGER_LIMIT: Duration = Duration::from_secs(30);
 
 /// A key is replaced in three rounds while a client works: no error, nobody lost; a node with the
 /// new key comes in and takes slots, one with the old key stays outside, and both sides say why.
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_key_is_replaced_under_traffic_and_strangers_stay_outside() {
     let file = key_file("keys", OLD);
     let flags = ["--cluster-key", file.to_str().unwrap()];
@@ -36,7 +33,7 @@ fn a_key_is_replaced_under_traffic_and_strangers_stay_outside() {
             for node in &cluster.nodes {
                 reread(node, "hold from now on");
                 let (seen, mark) = (&replies, replies.load(Ordering::Relaxed));
-                until(READ_LIMIT, "the client works on", || {
+                until(HANG_LIMIT, "the client works on", || {
                     let more = seen.load(Ordering::Relaxed) > mark + 100;
                     if more { Ok(()) } else { Err("no replies".to_owned()) }
                 });
@@ -64,10 +61,7 @@ fn a_stranger_stays_outside(cluster: &Cluster) {
     let flags = ["--join", &cluster.seeds(), "--cluster-key", old.to_str().unwrap()];
     let mut stranger = Node::new("stranger", &cluster.folder).flags(flags);
     stranger.start();
-    until(STRANGER_LIMIT, "the stranger says that it finds no cluster", || {
-        let printed = stranger.running().printed();
-        if printed.contains("no cluster found yet") { Ok(()) } else { Err(printed) }
-    });
+    stranger.running().wait_for_output("no cluster found yet");
     let told = cluster.nodes.iter().any(|node| {
         let printed = node.running().printed();
         printed.contains("is not sealed with a key of --cluster-key")
@@ -98,7 +92,7 @@ fn reread(node: &Node, says: &str) {
     let count = || node.running().printed().matches(says).count();
     let before = count();
     node.running().signal("HUP");
-    until(READ_LIMIT, "the node has read its file", || {
+    until(HANG_LIMIT, "the node has read its file", || {
         if count() > before { Ok(()) } else { Err(node.running().printed()) }
     });
 }

@@ -6,16 +6,17 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::harness::process::{folder, loadgen, show};
-use crate::harness::{Cluster, Process, until};
+use crate::harness::wait::until_every;
+use crate::harness::{Cluster, HANG_LIMIT, Process, cpu, until};
 
-/// How long verify may take to read everything back.
-const LIMIT: Duration = Duration::from_mins(2);
 /// Acknowledged writes of the smallest run that shows something.
 const ACKNOWLEDGED_MIN: u64 = 10_000;
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn verify_finds_nothing_lost_while_one_node_joins_and_another_leaves() {
-    let mut cluster = Cluster::start("loadgen", 3, &[]);
+    let _cpu = cpu::reserve();
+    let mut cluster = Cluster::start_paced("loadgen", 3, &[]);
     let c = 2;
     let mut verify = verify(&cluster, "loadgen", &[]);
     wait_for_keys(&cluster, 2000);
@@ -24,8 +25,9 @@ fn verify_finds_nothing_lost_while_one_node_joins_and_another_leaves() {
     cluster.settle();
     cluster.nodes[c].stop();
     cluster.settle();
-    let found = end_without_loss(&mut verify, LIMIT);
-    assert!(found["acknowledged"].as_u64() > Some(ACKNOWLEDGED_MIN), "{found}");
+    wait_for_writes(&cluster, ACKNOWLEDGED_MIN);
+    let found = end_without_error(&mut verify);
+    assert!(found["acknowledged"].as_u64() >= Some(ACKNOWLEDGED_MIN), "{found}");
     // Every connection of the node that left ended, and no other.
     let ended = found["cut"].as_u64().unwrap() + found["closed"].as_u64().unwrap();
     assert!((1..=12).contains(&ended), "{ended} connections ended: {found}");
@@ -36,16 +38,25 @@ fn verify_finds_nothing_lost_while_one_node_joins_and_another_leaves() {
     ));
 }
 
-/// Ends what [`verify`] began, which reads everything back within `limit` and finds all of it.
-/// Returns what it has counted.
-pub(crate) fn end_without_loss(verify: &mut Process, limit: Duration) -> Value {
+/// As [`end_without_loss`], and no request was answered with an error.
+#[track_caller]
+pub(crate) fn end_without_error(verify: &mut Process) -> Value {
+    let found = end_without_loss(verify);
+    assert_eq!(found["errors"], 0, "{found}");
+    found
+}
+
+/// Stops what [`verify`] began, which reads everything back and finds all of it. Returns what it
+/// has counted.
+#[track_caller]
+pub(crate) fn end_without_loss(verify: &mut Process) -> Value {
     assert!(verify.ended().is_none(), "verify ended early: {}", verify.printed());
     verify.signal("TERM");
-    let status = verify.wait(limit);
+    let status = verify.wait(HANG_LIMIT);
     let printed = verify.printed();
     assert!(status.success(), "{status}: {printed}");
     let found: Value = serde_json::from_str(&printed).expect("verify prints JSON alone");
-    for count in ["lost", "stale", "corrupt", "errors", "unread"] {
+    for count in ["lost", "stale", "corrupt", "unread"] {
         assert_eq!(found[count], 0, "{count}: {printed}");
     }
     found
@@ -57,8 +68,9 @@ pub(crate) fn verify(cluster: &Cluster, case: &str, flags: &[&str]) -> Process {
     command.arg("verify");
     command.args(cluster.nodes.iter().map(|node| format!("resp://{}", node.client)));
     // It is told to end once everything has happened.
-    command.args(["--duration", "1h", "-c", "12", "-P", "4", "--keys", "2k", "--format", "json"]);
-    command.args(flags);
+    command.args(["--duration", "1h", "--format", "json"]).args(flags);
+    let defaults = [["-c", "12"], ["-P", "4"], ["--keys", "2k"]];
+    command.args(defaults.iter().filter(|[flag, _]| !flags.contains(flag)).flatten());
     Process::start("verify", command, &folder(case))
 }
 
@@ -66,9 +78,27 @@ pub(crate) fn verify(cluster: &Cluster, case: &str, flags: &[&str]) -> Process {
 #[track_caller]
 pub(crate) fn wait_for_keys(cluster: &Cluster, keys: i64) {
     let mut client = cluster.nodes[0].connect();
-    until(Duration::from_mins(1), "verify has written every key", || {
+    until(HANG_LIMIT, "verify has written every key", || {
         let reply = client.call(&["DBSIZE"]);
         let there = reply == crate::harness::Reply::Integer(keys);
         if there { Ok(()) } else { Err(format!("DBSIZE says {}", reply.text())) }
     });
+}
+
+/// Waits until the running nodes have acknowledged `more` further SET commands.
+#[track_caller]
+pub(crate) fn wait_for_writes(cluster: &Cluster, more: u64) {
+    let series = "piccolo_commands_total{command=\"set\",proto=\"resp\",result=\"ok\"}";
+    // A node has no such series before its first SET.
+    let count = || cluster.live().flat_map(|node| node.admin.metric(series)).sum::<u64>();
+    let wanted = count() + more;
+    until_every(
+        Duration::from_millis(200),
+        HANG_LIMIT,
+        "writes are acknowledged",
+        || match count() {
+            count if count >= wanted => Ok(()),
+            count => Err(format!("{count} of {wanted}")),
+        },
+    );
 }

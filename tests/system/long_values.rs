@@ -3,11 +3,10 @@
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
 
 use crate::harness::process::show;
 use crate::harness::resp::command;
-use crate::harness::{Client, Cluster, Node, Reply, Stopwatch};
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, Stopwatch, cpu, until};
 
 /// Clients of the node that has the value, more than its threads write to in one turn, and of one
 /// through which they read it.
@@ -17,12 +16,13 @@ const VALUE_BYTES: usize = 16 << 20;
 const PIPELINE: usize = 1000;
 /// Calls of those that want little.
 const CALLS: usize = 200;
-/// Each takes some 10 ms beside the readers on two cores; without its turn it would take for ever.
-const CALL_MAX: Duration = Duration::from_secs(2);
 
-/// A client of the same node, and one of another whose keys are held here too, have their turns.
+/// A client of the same node, and one of another whose keys are held here too, have their turns:
+/// all their calls are answered before the readers are through their pipelines.
 #[test]
+#[ignore = "needs an optimized build"]
 fn who_reads_long_values_lets_others_have_their_turn() {
+    let _cpu = cpu::reserve();
     let cluster = Cluster::start("long-values", 3, &[]);
     let [a, b, ..] = &cluster.nodes[..] else { panic!("three nodes were started") };
     let (mut here, mut there) = (a.connect(), b.connect());
@@ -30,12 +30,24 @@ fn who_reads_long_values_lets_others_have_their_turn() {
     let set = [b"SET", long.as_bytes(), &vec![b'v'; VALUE_BYTES]];
     assert_eq!(here.call(&set), Reply::ok());
     let (stop, read) = (AtomicBool::new(false), [0; 2].map(AtomicU64::new));
+    let values = || read.each_ref().map(|read| read.load(Ordering::Relaxed) as usize / VALUE_BYTES);
+    let readers_go_on = || {
+        let before = values();
+        until(HANG_LIMIT, "the readers of both nodes get more values", || {
+            let now = values();
+            (0..2)
+                .all(|at| now[at] > before[at] + READERS[at])
+                .then_some(())
+                .ok_or(format!("{now:?}"))
+        });
+    };
     let slowest = thread::scope(|scope| {
         for ((node, readers), read) in [a, b].iter().zip(READERS).zip(&read) {
             for _ in 0..readers {
                 scope.spawn(|| reads(node.connect(), &long, &stop, read));
             }
         }
+        readers_go_on();
         let calls = (0..CALLS).map(|call| {
             let watch = Stopwatch::start();
             let (key, value) = (format!("key:{call}"), call.to_string());
@@ -44,14 +56,15 @@ fn who_reads_long_values_lets_others_have_their_turn() {
             told.map(|reply| (reply, watch.passed()))
         });
         let calls: Result<Vec<_>, _> = calls.collect();
+        readers_go_on();
         stop.store(true, Ordering::Relaxed);
         let calls = calls.expect("each is answered");
         assert!(calls.iter().all(|(reply, _)| *reply == Reply::ok()));
         calls.into_iter().map(|(_, took)| took).max().expect("there were calls")
     });
-    let read = read.map(|read| read.into_inner() as usize / VALUE_BYTES);
+    let read = values();
     show(&format!("long values: {read:?} read beside {CALLS} calls, at most {slowest:?} each\n"));
-    assert!(read[0] > READERS[0] && read[1] > 0 && slowest < CALL_MAX, "{read:?}, {slowest:?}");
+    assert!((0..2).all(|at| read[at] < READERS[at] * PIPELINE), "{read:?}");
 }
 
 fn key_led_by(node: &Node, leaders: &[String]) -> String {

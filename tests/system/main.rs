@@ -1,8 +1,11 @@
-//! Cases that run real processes: `piccolo` as a user starts it, spoken to by real clients.
+//! Tests that run real processes: `piccolo` as a user starts it, and real clients.
 //!
-//! `tests/run` builds the programs, names them in `PICCOLO_BIN`, `PICCOLO_LOADGEN` and
-//! `PICCOLO_CERIALIZER`, and runs these cases, some of them at once. By hand:
-//! `cargo test -p piccolo-tests --test system -- --test-threads=1`.
+//! Plain `cargo test` runs the tests that need no root and no other tool, on the debug build.
+//! Every other test is `#[ignore = "needs ..."]`. `tests/run` runs those with optimized programs,
+//! which it names in `PICCOLO_BIN`, `PICCOLO_LOADGEN`, `PICCOLO_CERIALIZER` and
+//! `PICCOLO_RUST_CLIENTS`. To run one by hand: `cargo test --test system -- --ignored NAME`.
+//!
+//! No test asserts how long something takes. The simulator does that, under virtual time.
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
@@ -40,6 +43,7 @@ mod removal;
 mod rest;
 mod restart;
 mod scripts;
+mod smoke;
 mod three_machines;
 mod traffic;
 mod upgrade;

@@ -1,25 +1,24 @@
 //! Real data through the native client: what goes in by way of one node comes out of another.
 
 use std::process::Command;
-use std::time::Duration;
 
 use piccolo_client::kv::{Condition, Reason};
 use piccolo_client::watch::{Kind, Notice, Stored};
 use piccolo_client::{Call, Client, Error, Options, Outcome, SetHow};
 
-use crate::harness::process::run_well;
-use crate::harness::{Cluster, Reply};
+use crate::harness::process::{run_well, tour};
+use crate::harness::{Cluster, HANG_LIMIT, Reply};
 
 /// Records of the package lists that are loaded.
 const RECORDS: usize = 10_000;
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_watch_tells_the_keys_of_its_prefix_once_though_each_has_copies() {
     let cluster = Cluster::start("native-watch", 2, &[]);
-    cluster.settle();
     let mut client = connect(&cluster.nodes[0].client.to_string());
     let mut watch = client.watch(b"{a}in");
-    let mut next = || watch.wait_for(Duration::from_mins(1)).expect("a watch").expect("a notice");
+    let mut next = || watch.wait_for(HANG_LIMIT).expect("a watch").expect("a notice");
     assert_eq!(next(), Notice::Ready);
     for value in [b"1", b"2", b"3"] {
         client.set(b"{a}out", value).expect("written");
@@ -33,10 +32,9 @@ fn a_watch_tells_the_keys_of_its_prefix_once_though_each_has_copies() {
 #[test]
 fn a_collection_is_watched_and_deleted_but_not_read_as_a_string() {
     let cluster = Cluster::start("native-collection", 1, &[]);
-    cluster.settle();
     let mut client = connect(&cluster.nodes[0].client.to_string());
     let mut watch = client.watch(b"");
-    let mut next = || watch.wait_for(Duration::from_mins(1)).expect("a watch").expect("a notice");
+    let mut next = || watch.wait_for(HANG_LIMIT).expect("a watch").expect("a notice");
     assert_eq!(next(), Notice::Ready);
     assert_eq!(cluster.nodes[0].connect().call(&["HSET", "k", "f", "v"]), Reply::Integer(1));
     let Notice::Change(change) = next() else { panic!("no change") };
@@ -48,9 +46,9 @@ fn a_collection_is_watched_and_deleted_but_not_read_as_a_string() {
 }
 
 #[test]
+#[ignore = "needs apt-cache"]
 fn records_go_in_by_one_node_and_come_out_of_another_whole() {
     let cluster = Cluster::start("native", 3, &[]);
-    cluster.settle();
     let records = records();
     let long: Vec<u8> = records.iter().flat_map(|(_, text)| text.bytes()).collect();
     let [first, second, third] = [0, 1, 2].map(|at| cluster.nodes[at].client.to_string());
@@ -102,14 +100,7 @@ fn records_go_in_by_one_node_and_come_out_of_another_whole() {
 #[test]
 fn the_tour_of_the_native_client_runs() {
     let cluster = Cluster::start("native-tour", 1, &[]);
-    // With everything as `cargo test` has built it already.
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml");
-    let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--locked", "--manifest-path", root]);
-    run_well(build.args(["--workspace", "--profile", "test", "--example", "tour"]));
-    let cases = std::env::current_exe().expect("the path of this program");
-    let tour = cases.with_file_name("../examples/tour");
-    let said = run_well(Command::new(tour).arg(cluster.nodes[0].client.to_string()));
+    let said = run_well(Command::new(tour()).arg(cluster.nodes[0].client.to_string()));
     for wanted in ["read \"hello\"", "replaced by version", "1000 of 1000 counted", "1002 keys"] {
         assert!(said.contains(wanted), "{wanted:?} is missing: {said}");
     }

@@ -4,13 +4,15 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
+use std::{fs, thread};
 
-use crate::harness::process::{folder, piccolo, run, run_well, show, unpacked};
+use crate::harness::process::{folder, piccolo, run, show, unpacked};
 use crate::harness::wait::pass;
-use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, Stopwatch, until};
 
-const LIMIT: Duration = Duration::from_mins(1);
 const COUNTERS: [&str; 8] = ["k", "k1", "k2", "k3", "k4", "k5", "k6", "k7"];
 
 /// Keys that are written once, most of them each in a slot of its own.
@@ -25,7 +27,7 @@ fn started(names: &[&str], sync: &str, folder: PathBuf) -> Cluster {
         if names.len() == 1 { &["--create"][..] } else { &["--join", &seeds, "--expect", &expect] };
     let nodes = nodes.into_iter().map(|node| {
         let data = folder.join(&node.name);
-        node.flags(start.iter().copied()).flags([
+        node.paced().flags(start.iter().copied()).flags([
             "--data-dir",
             data.to_str().unwrap(),
             "--sync",
@@ -51,7 +53,7 @@ fn on_disks(names: &[&str], sync: &str) -> Cluster {
 fn served(node: &Node) -> Client {
     let keys = || (0..BALLAST).map(|at| at.to_string());
     let words: Vec<String> = std::iter::once("MGET".to_owned()).chain(keys()).collect();
-    let (client, values) = until(LIMIT, "every key is served", || {
+    let (client, values) = until(HANG_LIMIT, "every key is served", || {
         let mut client = Client::try_connect(node.client).map_err(|_| node.running().printed())?;
         match client.call(&words) {
             Reply::Array(values) => Ok((client, values)),
@@ -62,22 +64,48 @@ fn served(node: &Node) -> Client {
     client
 }
 
-pub(crate) fn kill_all(cluster: &mut Cluster) {
-    let ids = cluster.live().map(|node| node.running().pid().to_string());
-    run_well(Command::new("kill").arg("-KILL").args(ids));
-    for node in &mut cluster.nodes {
-        node.process.take().unwrap().wait(LIMIT);
+/// Counts up until the node is gone, and publishes each acknowledged number in `last`. Returns the
+/// numbers with the times of their acknowledgement.
+fn count(
+    address: SocketAddr,
+    key: &str,
+    last: &AtomicI64,
+    watch: Stopwatch,
+) -> Vec<(i64, Duration)> {
+    let (mut client, mut acknowledged) = (Client::connect(address), Vec::new());
+    while let Ok(reply) = client.try_call(&["INCR", key]) {
+        if let Reply::Integer(number) = reply {
+            acknowledged.push((number, watch.passed()));
+            last.store(number, Ordering::Relaxed);
+        }
     }
+    acknowledged
 }
 
-/// Counts up until a node is gone. Returns when each number was acknowledged, and the last.
-fn count(address: SocketAddr, key: &str, watch: Stopwatch) -> (Vec<Duration>, i64) {
-    let (mut client, mut times, mut last) = (Client::connect(address), Vec::new(), 0);
-    while let Ok(Reply::Integer(number)) = client.try_call(&["INCR", key]) {
-        times.push(watch.passed());
-        last = number;
-    }
-    (times, last)
+/// Writes a marker to the slot of each counter, and waits until a majority of the nodes have it in
+/// their WAL files. Whatever a slot acknowledged before its marker is then in those files too.
+fn wait_for_wal(cluster: &Cluster) {
+    static NEXT: AtomicI64 = AtomicI64::new(0);
+    let mut client = cluster.nodes[0].connect();
+    let markers = COUNTERS.map(|key| {
+        let marker = format!("<marker {}>", NEXT.fetch_add(1, Ordering::Relaxed));
+        assert_eq!(
+            client.call_retrying(&["SET", &format!("{{{key}}}marker"), &marker]),
+            Reply::ok()
+        );
+        marker
+    });
+    let wal = |node: &Node| -> String {
+        let files = fs::read_dir(cluster.folder.join(&node.name)).unwrap().flatten();
+        let bytes = files.flat_map(|file| fs::read(file.path())).collect::<Vec<_>>().concat();
+        String::from_utf8_lossy(&bytes).into_owned()
+    };
+    until(HANG_LIMIT, "the markers are in the WAL", || {
+        let wals: Vec<String> = cluster.nodes.iter().map(wal).collect();
+        let copies = |marker: &str| wals.iter().filter(|wal| wal.contains(marker)).count();
+        let missing = markers.iter().find(|marker| copies(marker) <= wals.len() / 2);
+        missing.map_or(Ok(()), |marker| Err(format!("{marker} is missing")))
+    });
 }
 
 /// What came of killing all nodes once.
@@ -89,32 +117,41 @@ struct Kill {
     down: Duration,
 }
 
+/// Kills all nodes `after` some more load, and asserts that no write is lost that was in the WAL.
 fn kill_under_load(cluster: &mut Cluster, after: Duration) -> Kill {
     let doors: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.client).collect();
-    let watch = Stopwatch::start();
-    let counted: Vec<_> = std::thread::scope(|scope| {
-        let counters = COUNTERS.iter().zip(doors.iter().cycle());
-        let counters: Vec<_> =
-            counters.map(|(key, door)| scope.spawn(move || count(*door, key, watch))).collect();
-        pass(after);
-        kill_all(cluster);
-        counters.into_iter().map(|counter| counter.join().unwrap()).collect()
+    let (watch, lasts) = (Stopwatch::start(), Arc::new(COUNTERS.map(|_| AtomicI64::new(0))));
+    // Not scoped: after a failed assertion the counters run until the nodes are dropped.
+    let counter = |at: usize| {
+        let (door, lasts) = (doors[at % doors.len()], Arc::clone(&lasts));
+        thread::spawn(move || count(door, COUNTERS[at], &lasts[at], watch))
+    };
+    let counters: Vec<_> = (0..COUNTERS.len()).map(counter).collect();
+    let logged = until(HANG_LIMIT, "every counter is incremented", || {
+        let lasts = lasts.each_ref().map(|last| last.load(Ordering::Relaxed));
+        if lasts.contains(&0) { Err(format!("{lasts:?}")) } else { Ok(lasts) }
     });
-    let end =
-        counted.iter().filter_map(|(times, _)| times.last().copied()).max().unwrap_or_default();
+    wait_for_wal(cluster);
+    pass(after);
+    cluster.kill_all();
+    let counted: Vec<_> = counters.into_iter().map(|counter| counter.join().unwrap()).collect();
+    let end = counted.iter().flatten().map(|(_, time)| *time).max().unwrap_or_default();
     let started = Stopwatch::start();
     cluster.nodes.iter_mut().for_each(Node::start);
     let (mut client, down) = (served(&cluster.nodes[0]), started.passed());
-    let lost = COUNTERS.iter().zip(&counted).filter_map(|(key, (times, last))| {
-        let Reply::Integer(kept) = client.call(&["INCRBY", key, "0"]) else { panic!("{key}") };
-        (kept < *last).then(|| end.saturating_sub(times[times.len() - (last - kept) as usize]))
+    let lost = COUNTERS.iter().zip(&counted).zip(logged).filter_map(|((key, counted), logged)| {
+        let reply = client.call_retrying(&["INCRBY", key, "0"]);
+        let Reply::Integer(kept) = reply else { panic!("{key}: {reply:?}") };
+        assert!(kept >= logged, "{key} is {kept}, but {logged} was in the WAL");
+        let (_, time) = counted.iter().find(|(number, _)| *number > kept)?;
+        Some(end.saturating_sub(*time))
     });
-    Kill { lost: lost.max(), writes: counted.iter().map(|(times, _)| times.len()).sum(), down }
+    Kill { lost: lost.max(), writes: counted.iter().map(Vec::len).sum(), down }
 }
 
 /// Kills again and again: in turn with all copies made, and while they are being made. Returns
-/// the median loss, and the greatest.
-fn losses(names: &[&str], sync: &str) -> [Option<Duration>; 2] {
+/// the age of the oldest lost write.
+fn losses(names: &[&str], sync: &str) -> Option<Duration> {
     let usual = if names.len() == 1 { 5 } else { 2 };
     let count: u64 = std::env::var("PICCOLO_CRASHES").map_or(usual, |count| count.parse().unwrap());
     let (mut cluster, mut kills) = (on_disks(names, sync), Vec::new());
@@ -135,43 +172,45 @@ fn losses(names: &[&str], sync: &str) -> [Option<Duration>; 2] {
     );
     show(&format!(
         "{names:?}, {sync}: {count} kills, {writes} writes; lost: median {median:?}, most \
-         {most:?}; served again within {down:?}"
+         {most:?}; served again within {down:?}\n"
     ));
-    assert!(writes > 0);
-    [median, most]
+    most
 }
 
 #[test]
 fn one_with_always_loses_nothing_that_was_acknowledged() {
-    assert_eq!(losses(&["a"], "always"), [None; 2]);
+    assert_eq!(losses(&["a"], "always"), None);
+}
+
+/// The simulator asserts how old the lost writes may be.
+#[test]
+fn one_with_everysec_keeps_what_reached_the_wal() {
+    losses(&["a"], "everysec");
 }
 
 #[test]
-fn one_with_everysec_loses_the_last_moment_at_most() {
-    let [median, most] = losses(&["a"], "everysec");
-    assert!(median < Some(Duration::from_millis(100)) && most < Some(Duration::from_secs(2)));
-}
-
-#[test]
+#[ignore = "needs an optimized build"]
 fn three_with_always_lose_nothing_that_was_acknowledged() {
-    assert_eq!(losses(&["a", "b", "c"], "always"), [None; 2]);
+    assert_eq!(losses(&["a", "b", "c"], "always"), None);
 }
 
 #[test]
-fn three_with_everysec_lose_the_last_moment_at_most() {
-    assert!(losses(&["a", "b", "c"], "everysec")[1] < Some(Duration::from_secs(2)));
+#[ignore = "needs an optimized build"]
+fn three_with_everysec_keep_what_reached_the_wal() {
+    losses(&["a", "b", "c"], "everysec");
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_machine_that_stays_away_is_waited_for_until_it_is_given_up() {
     let mut cluster = on_disks(&["a", "b", "c"], "always");
-    kill_all(&mut cluster);
+    cluster.kill_all();
     cluster.nodes[..2].iter_mut().for_each(Node::start);
     let admin = cluster.nodes[0].admin;
     let recover = |more: &[&str]| {
         run(Command::new(piccolo()).args(["recover", "--admin", &admin.0.to_string()]).args(more)).1
     };
-    until(LIMIT, "it is known what would go on", || {
+    until(HANG_LIMIT, "it is known what would go on", || {
         let printed = recover(&[]);
         let is_known =
             printed.starts_with("c is dead") && printed.contains("16384 slots have lost most");
@@ -191,6 +230,7 @@ fn a_machine_that_stays_away_is_waited_for_until_it_is_given_up() {
 /// Two nodes wrote them, and were killed. They never change: every later version has to open them
 /// whole.
 #[test]
+#[ignore = "needs tar"]
 fn directories_of_the_second_format_open_whole() {
     let cluster = started(&["n0", "n1"], "everysec", unpacked("format-2"));
     let mut client = served(&cluster.nodes[0]);

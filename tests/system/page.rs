@@ -7,6 +7,7 @@ use crate::harness::process::{folder, loadgen, piccolo, run_well};
 use crate::harness::tools::node_modules;
 
 #[test]
+#[ignore = "needs node and chromium"]
 fn an_operator_follows_a_join_and_a_crash_in_chromium() {
     let mut node = Command::new("node");
     node.env("NODE_PATH", node_modules());

@@ -6,22 +6,19 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::harness::cluster::{PASSWORD, SETTLE_LIMIT};
 use crate::harness::network::Network;
 use crate::harness::process::{folder, piccolo, run, run_well};
-use crate::harness::{Admin, Cluster, Node, Process, ports, until};
-
-/// How long a target may take to be found and scraped: a few intervals of a second each.
-const SCRAPE_LIMIT: Duration = Duration::from_mins(1);
+use crate::harness::{Admin, Cluster, HANG_LIMIT, Node, Process, ports, until};
 
 /// The admin addresses that the file we ship names.
 const SHIPPED: [&str; 3] = ["127.0.0.1:7381", "127.0.0.1:7391", "127.0.0.1:7401"];
 
 #[test]
+#[ignore = "needs prometheus"]
 fn prometheus_finds_every_node_by_itself_and_what_it_scrapes_is_clean() {
     let mut cluster = Cluster::start("prometheus", 3, &[]);
     let mut client = cluster.nodes[0].connect();
@@ -53,6 +50,7 @@ fn prometheus_finds_every_node_by_itself_and_what_it_scrapes_is_clean() {
 }
 
 #[test]
+#[ignore = "needs root and prometheus"]
 fn prometheus_and_status_on_another_host_see_all_nodes() {
     let (network, folder) = (Network::new(3), folder("elsewhere"));
     let token = folder.join("admin.token").display().to_string();
@@ -95,11 +93,13 @@ fn prometheus_and_status_on_another_host_see_all_nodes() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn the_file_for_prometheus_is_valid() {
     run_well(Command::new("promtool").args(["check", "config"]).arg(shipped()));
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn somebody_is_woken_when_all_are_gone() {
     let tests = shipped().with_file_name("alerts_test.yml");
     run_well(Command::new("promtool").args(["test", "rules"]).arg(tests));
@@ -177,7 +177,7 @@ impl Prometheus {
         command.arg(format!("--storage.tsdb.path={}", folder.join("tsdb").display()));
         command.arg(format!("--web.listen-address={}", api.0));
         let process = Process::start("prometheus", command, folder);
-        until(SCRAPE_LIMIT, "Prometheus is ready", || match api.get("/-/ready") {
+        until(HANG_LIMIT, "Prometheus is ready", || match api.get("/-/ready") {
             Ok((200, _)) => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -191,7 +191,7 @@ impl Prometheus {
         for byte in format!("{query} > 0").bytes() {
             write!(above, "%{byte:02X}").unwrap();
         }
-        until(SCRAPE_LIMIT, &format!("{query} has {count} series"), || {
+        until(HANG_LIMIT, &format!("{query} has {count} series"), || {
             let answer = self.json(&format!("/api/v1/query?query={above}"));
             let result = answer["data"]["result"].as_array().ok_or_else(|| answer.to_string())?;
             let found: BTreeSet<String> = result

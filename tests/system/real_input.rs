@@ -4,12 +4,11 @@
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use crate::harness::cluster::moved_percent;
 use crate::harness::process::run_well;
 use crate::harness::tools::{feed, python, redis, script};
-use crate::harness::{Cluster, Node, Reply};
+use crate::harness::{Cluster, HANG_LIMIT, Node, Reply, cpu};
 use crate::traffic::{Plan, Records, Traffic};
 
 /// Fewer records than this and the machine has no package lists: nothing would be shown.
@@ -19,12 +18,12 @@ pub(crate) const ALL: usize = usize::MAX;
 /// Replies that each loader and reader must get before the next step, so that every phase has
 /// traffic in front of it, in it and behind it.
 const REPLIES_PER_PHASE: u64 = 3_000;
-/// How long a phase of traffic may take.
-const PHASE_LIMIT: Duration = Duration::from_mins(2);
 
 #[test]
+#[ignore = "needs apt-cache, redis-cli and python"]
 fn every_record_survives_a_join_and_a_leave_under_load() {
-    let mut cluster = Cluster::start("real-input", 3, &[]);
+    let _cpu = cpu::reserve();
+    let mut cluster = Cluster::start_paced("real-input", 3, &[]);
     let (a, b, c) = (0, 1, 2);
     let records = dump(&cluster.folder, ALL);
 
@@ -33,7 +32,7 @@ fn every_record_survives_a_join_and_a_leave_under_load() {
 
     let stay = [cluster.nodes[a].client, cluster.nodes[b].client];
     let traffic = Traffic::start(&Plan { stay, guest: cluster.nodes[c].client, records });
-    traffic.wait_for(REPLIES_PER_PHASE, PHASE_LIMIT);
+    traffic.wait_for(REPLIES_PER_PHASE, HANG_LIMIT);
 
     let before = cluster.settle();
     assert!(before == wished(&cluster.nodes[a]), "slots lie elsewhere than on the ring");
@@ -42,12 +41,12 @@ fn every_record_survives_a_join_and_a_leave_under_load() {
     assert!(after == wished(&cluster.nodes[b]), "slots lie elsewhere than on the ring");
     let moved = moved_percent(&before, &after);
     assert!((20.0..=30.0).contains(&moved), "{moved:.1} % of the slots moved on the join");
-    traffic.wait_for(REPLIES_PER_PHASE, PHASE_LIMIT);
+    traffic.wait_for(REPLIES_PER_PHASE, HANG_LIMIT);
 
     cluster.nodes[c].stop();
     let left = cluster.settle();
     assert!(left == wished(&cluster.nodes[d]), "slots lie elsewhere than on the ring");
-    traffic.wait_for(REPLIES_PER_PHASE, PHASE_LIMIT);
+    traffic.wait_for(REPLIES_PER_PHASE, HANG_LIMIT);
 
     let outcome = traffic.stop();
     outcome.assert_clean();

@@ -1,15 +1,11 @@
 //! Most nodes are gone for good, and an operator has the cluster go on with what is left.
 
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::harness::process::{piccolo, run, run_well};
-use crate::harness::{Client, Cluster, Node, Reply, until};
-
-/// How long nodes that were killed may take to be known dead: most of all nodes at once.
-const DEATH_LIMIT: Duration = Duration::from_secs(40);
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, until};
 
 const KEYS: usize = 500;
 
@@ -23,6 +19,7 @@ fn ask(cluster: &Cluster, at: usize, words: &[&str]) -> Command {
 /// Two of three nodes are killed and never come back. What the last one has is shown, and served
 /// again once an operator has said so; a script that has not said so changes nothing.
 #[test]
+#[ignore = "needs an optimized build"]
 fn the_last_of_three_goes_on_with_every_key() {
     let mut cluster = Cluster::start("recovery", 3, &[]);
     let well = run_well(&mut ask(&cluster, 1, &["status"]));
@@ -35,12 +32,12 @@ fn the_last_of_three_goes_on_with_every_key() {
         cluster.nodes[at].kill();
     }
     let admin = cluster.nodes[2].admin;
-    until(DEATH_LIMIT, "both are held dead", || {
+    until(HANG_LIMIT, "both are held dead", || {
         let members = admin.members()?;
         let dead = members.values().filter(|state| *state == "dead").count();
         if dead == 2 { Ok(()) } else { Err(format!("{members:?}")) }
     });
-    until(DEATH_LIMIT, "every slot is known to have lost its majority", || {
+    until(HANG_LIMIT, "every slot is known to have lost its majority", || {
         let survey = run_well(&mut ask(&cluster, 2, &["status", "-o", "json"]));
         let survey: Value = serde_json::from_str(&survey).map_err(|error| error.to_string())?;
         let lost = &survey["slots_without_majority"];
@@ -69,6 +66,7 @@ fn the_last_of_three_goes_on_with_every_key() {
 
 /// A pause that one node was asked for holds on all, and a node that joins says what it waits for.
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_pause_holds_on_every_node_until_it_is_ended() {
     let mut cluster = Cluster::start("pause", 2, &["--replicas", "1"]);
     let paused = run_well(&mut ask(&cluster, 0, &["moves", "pause"]));
@@ -77,7 +75,7 @@ fn a_pause_holds_on_every_node_until_it_is_ended() {
     let node = Node::new("c", &cluster.folder);
     let mut node = node.flags(["--replicas", "1", "--join", &seeds]);
     node.start();
-    until(Duration::from_secs(30), "c waits for slots", || match node.admin.get("/readyz")? {
+    until(HANG_LIMIT, "c waits for slots", || match node.admin.get("/readyz")? {
         (503, why) if why.contains("moves are paused: `piccolo moves resume`") => Ok(()),
         other => Err(format!("{other:?}")),
     });

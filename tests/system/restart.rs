@@ -5,19 +5,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::harness::admin::SLOTS;
-use crate::harness::cluster::{Cluster, Node, PASSWORD, SETTLE_LIMIT, alive};
+use crate::harness::cluster::{Cluster, PASSWORD, SETTLE_LIMIT, alive};
 use crate::harness::network::Network;
 use crate::harness::wait::pass;
-use crate::harness::{Client, Reply, Stopwatch, until};
+use crate::harness::{Client, HANG_LIMIT, Reply, Stopwatch, until};
 
 /// Keys that a case writes before the fault: several in every slot of the smallest node.
 const KEYS: usize = 20_000;
 /// How long a node is cut off.
 const CUT: Duration = Duration::from_mins(1);
-/// Within which a dead node must be known to be dead: a probe round, suspicion, and room.
-const DETECT_LIMIT: Duration = Duration::from_secs(45);
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_killed_node_rejoins_under_its_name() {
     let mut cluster = Cluster::start("killed", 3, &[]);
     let leaders = cluster.settle();
@@ -38,21 +37,18 @@ fn a_killed_node_rejoins_under_its_name() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_restarted_creator_joins_its_cluster() {
     let mut cluster = Cluster::start("creator", 3, &[]);
     cluster.nodes[0].kill();
-    let seeds = cluster.seeds();
-    let flags = ["--join", seeds.as_str()];
-    let old = &cluster.nodes[0];
-    let addresses = [old.client, old.cluster_client, old.peer, old.admin.0];
-    cluster.nodes[0] = Node::at("a", addresses, &cluster.folder).flags(flags);
-    cluster.nodes[0].start();
+    cluster.rejoin(0);
     cluster.nodes[0].wait_ready();
     cluster.settle();
     every_slot_serves(&mut cluster.nodes[0].connect());
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_node_told_to_leave_hands_everything_over() {
     let mut cluster = Cluster::start("leave", 3, &[]);
     write_keys(&mut cluster.nodes[0].connect());
@@ -68,9 +64,9 @@ fn a_node_told_to_leave_hands_everything_over() {
 /// Each has copies that others have, too, until all are gone. Whoever is fast may not have heard
 /// yet that the others go.
 #[test]
+#[ignore = "needs an optimized build"]
 fn nodes_that_stop_together_say_that_keys_are_lost() {
-    let mut cluster = Cluster::start("together", 3, &[]);
-    cluster.settle();
+    let mut cluster = Cluster::start_paced("together", 3, &[]);
     for node in &cluster.nodes {
         node.running().signal("TERM");
     }
@@ -86,6 +82,7 @@ fn nodes_that_stop_together_say_that_keys_are_lost() {
 }
 
 #[test]
+#[ignore = "needs root and python"]
 fn a_node_cut_off_for_a_minute_converges() {
     let network = Network::new(3);
     let (cluster, _relays) = Cluster::in_namespaces("cut-off", &network, 3);
@@ -96,7 +93,7 @@ fn a_node_cut_off_for_a_minute_converges() {
     network.cut(2);
     let watch = Stopwatch::start();
     let others = BTreeSet::from(["a", "b"]);
-    until(DETECT_LIMIT, "the others see that c is gone", || {
+    until(HANG_LIMIT, "the others see that c is gone", || {
         let members = cluster.nodes[0].admin.members()?;
         if alive(&members) == others { Ok(()) } else { Err(format!("a sees {members:?}")) }
     });

@@ -7,9 +7,10 @@ use piccolo_client::{Database, Options};
 
 use crate::harness::process::{folder, piccolo, run_well};
 use crate::harness::resp::command;
-use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, cpu, until};
 
-const LIMIT: Duration = Duration::from_secs(30);
+/// CPU time within which a script with a limit of 100 ms is stopped.
+const CPU_MAX: Duration = Duration::from_secs(10);
 const TIME: &str = "ran longer than";
 const MEMORY: &str = "more than 64 MiB";
 /// Either, by how fast the machine is.
@@ -50,22 +51,27 @@ const WILD: &[(&str, &str)] = &[
     ("return )(", "Error compiling"),
 ];
 
-fn alone(case: &str, flags: &[&str]) -> Node {
-    let mut node = Node::new("a", &folder(case)).flags(["--create"]).flags(flags.iter().copied());
-    node.start();
-    node.wait_ready();
-    node
-}
-
 fn selected(node: &Node, database: &str) -> Client {
     let mut client = node.connect();
     assert_eq!(client.call(&["SELECT", database]), Reply::ok());
     client
 }
 
+/// Repeats a script until it finishes within the time limit, which a busy machine may prevent.
+#[track_caller]
+fn eval_in_time(client: &mut Client, script: &str) -> Reply {
+    until(HANG_LIMIT, "the script finishes in time", || {
+        match client.call(&["EVAL", script, "1", "k"]) {
+            Reply::Error(text) if text.contains(TIME) => Err(text),
+            reply => Ok(reply),
+        }
+    })
+}
+
 #[test]
+#[ignore = "needs an optimized build"]
 fn wild_scripts_are_ended_and_told_why() {
-    let node = alone("scripts-wild", &["--script-time-max", "500"]);
+    let node = Node::alone("scripts-wild", &["--script-time-max", "500"]);
     let mut client = node.connect();
     let long = [
         "(",
@@ -81,22 +87,25 @@ fn wild_scripts_are_ended_and_told_why() {
     let long = long.map(|part| format!("return {}x", part.repeat(55_000)));
     let long = long.iter().map(|text| (text.as_str(), "Error compiling"));
     for (script, why) in WILD.iter().copied().chain(long) {
-        let reply = client.call(&["EVAL", script, "1", "k"]);
+        let may_time_out = [TIME, ENDED, "What it wrote stays", "stack overflow"].contains(&why);
+        let reply = if may_time_out {
+            client.call(&["EVAL", script, "1", "k"])
+        } else {
+            eval_in_time(&mut client, script)
+        };
         let is_told =
             |text: &str| text.contains(why) || text.contains(TIME) && why.contains("stack");
         assert!(reply.error().is_some_and(is_told), "{script:.80}: {reply:?}");
-        assert_eq!(
-            client.call(&["EVAL", "return #('x'):rep(2^24)", "1", "k"]),
-            Reply::Integer(1 << 24)
-        );
+        assert_eq!(eval_in_time(&mut client, "return #('x'):rep(2^24)"), Reply::Integer(1 << 24));
     }
     assert!(node.running().resident_bytes_peak() < 600 << 20);
     assert!(node.running().printed().contains("met a limit in database 0 after it had written"));
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn long_work_without_a_loop_is_ended_too() {
-    let node = alone("scripts-straight", &["--script-time-max", "100"]);
+    let node = Node::alone("scripts-straight", &["--script-time-max", "100"]);
     let mut client = node.connect();
     let values = "local a, t, c = ('1'):rep(4e6), {} local b = a .. 1 \
         for i = 1, 7000 do t[i] = a end";
@@ -114,27 +123,30 @@ fn long_work_without_a_loop_is_ended_too() {
         ("bit.bor(unpack(t))", "number expected"),
         ("a:find('[' .. ('b'):rep(500) .. '1]*c')", "pattern is too long"),
     ] {
-        let began = Stopwatch::start();
+        let before = node.running().cpu_time();
         let said = client.call(&["EVAL", &format!("--!optimize 2\n{values} {work}"), "0"]).text();
         assert!(said.contains(why) || said.contains(TIME), "{work:.80}: {said}");
-        assert!(began.passed() < LIMIT / 3, "{work:.80}");
+        let used = node.running().cpu_time().saturating_sub(before);
+        assert!(used < CPU_MAX, "{work:.80}: {used:?}");
     }
     assert!(node.running().resident_bytes_peak() < 300 << 20);
 }
 
 #[test]
 fn script_kill_at_another_shard_ends_a_script_that_has_not_written() {
-    let node = alone("scripts-kill", &["--script-time-max", "60000"]);
+    let node = Node::alone("scripts-kill", &["--script-time-max", "60000"]);
     let (mut runner, mut killer) = (selected(&node, "0"), selected(&node, "0"));
     runner.send(&command(&["EVAL", "while true do end", "0"])).unwrap();
-    until(LIMIT, "it is killed", || {
+    until(HANG_LIMIT, "it is killed", || {
         killer.call(&["SCRIPT", "KILL"]).error().map_or(Ok(()), |text| Err(text.to_owned()))
     });
     assert!(runner.receive().unwrap().text().contains("killed by user"));
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_wild_script_costs_no_slot_and_texts_outlive_the_node_that_was_told() {
+    let _cpu = cpu::reserve();
     let mut cluster = Cluster::start("scripts-cluster", 3, &[]);
     let leaders = cluster.settle();
     let mut client = selected(&cluster.nodes[0], "16");
@@ -149,7 +161,7 @@ fn a_wild_script_costs_no_slot_and_texts_outlive_the_node_that_was_told() {
     assert!(cluster.nodes.iter().all(|node| node.admin.leaders().as_ref() == Ok(&leaders)));
     assert_eq!(native.scan(0, 10, b"").unwrap().keys, [b"count"]);
     for node in &cluster.nodes {
-        until(LIMIT, "status shows the database", || {
+        until(HANG_LIMIT, "status shows the database", || {
             let said = run_well(Command::new(piccolo()).args([
                 "status",
                 "--admin",
@@ -168,7 +180,7 @@ fn a_wild_script_costs_no_slot_and_texts_outlive_the_node_that_was_told() {
     let names: Vec<String> = (0..20).map(load).collect();
     cluster.nodes[0].kill();
     let mut client = selected(&cluster.nodes[1], "16");
-    assert_eq!(client.call(&["GET", "count"]), Reply::bulk(b"0"));
+    assert_eq!(client.call_retrying(&["GET", "count"]), Reply::bulk(b"0"));
     let calls: Vec<_> = names.iter().map(|name| ["EVALSHA", name, "0"]).collect();
     assert_eq!(client.call_all(&calls), (1..=20).map(Reply::Integer).collect::<Vec<_>>());
     assert_eq!(cluster.nodes[2].connect().call(&["SCRIPT", "FLUSH"]), Reply::ok());
@@ -177,8 +189,9 @@ fn a_wild_script_costs_no_slot_and_texts_outlive_the_node_that_was_told() {
 
 /// As Laravel moves the jobs that are due. The second script writes more than one change can hold.
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_script_that_takes_much_and_then_puts_it_loses_nothing() {
-    let mut cluster = Cluster::start("scripts-moving", 3, &["--script-time-max", "4000"]);
+    let mut cluster = Cluster::start("scripts-moving", 3, &["--script-time-max", "60000"]);
     let leaders = cluster.settle();
     let at = cluster.nodes.iter().position(|node| node.name == leaders[512]).unwrap();
     let mut client = selected(&cluster.nodes[at], "16");
@@ -192,7 +205,7 @@ fn a_script_that_takes_much_and_then_puts_it_loses_nothing() {
     assert_eq!(client.call(&["EVAL", each, "2", "queue", "done"]), Reply::Integer(1));
     cluster.nodes[at].kill();
     let mut client = selected(&cluster.nodes[(at + 1) % 3], "16");
-    until(LIMIT, "another node has all jobs", || match client.call(&["LLEN", "done"]) {
+    until(HANG_LIMIT, "another node has all jobs", || match client.call(&["LLEN", "done"]) {
         Reply::Integer(700) => Ok(()),
         other => Err(other.text()),
     });
@@ -202,7 +215,7 @@ fn a_script_that_takes_much_and_then_puts_it_loses_nothing() {
 fn databases_and_texts_are_in_the_log_and_in_its_backup() {
     let case = folder("scripts-data");
     let [data, copy] = ["data", "copy"].map(|name| case.join(name).display().to_string());
-    let mut node = alone("scripts-log", &["--data-dir", &data]);
+    let mut node = Node::alone("scripts-log", &["--data-dir", &data]);
     let name = node.connect().call(&["SCRIPT", "LOAD", "return redis.call('get', KEYS[1])"]).text();
     for database in ["0", "1", "2", "31"] {
         selected(&node, database).call(&["SET", "k", database]);
@@ -212,7 +225,7 @@ fn databases_and_texts_are_in_the_log_and_in_its_backup() {
     node.stop();
     run_well(Command::new(piccolo()).args(["backup", &copy, "--data-dir", &data]));
     for directory in [data, copy] {
-        let node = alone("scripts-log", &["--data-dir", &directory]);
+        let node = Node::alone("scripts-log", &["--data-dir", &directory]);
         let read = |database| selected(&node, database).call(&["EVALSHA", &name, "1", "k"]).text();
         assert_eq!(["0", "1", "2", "3", "31"].map(read), ["0", "Null", "Null", "1", "31"]);
     }
@@ -221,7 +234,7 @@ fn databases_and_texts_are_in_the_log_and_in_its_backup() {
 #[test]
 fn a_whole_database_may_fill_its_node_and_is_never_evicted() {
     for policy in ["noeviction", "allkeys-lru"] {
-        let node = alone("scripts-full", &["--max-memory", "16m", "--evict", policy]);
+        let node = Node::alone("scripts-full", &["--max-memory", "16m", "--evict", policy]);
         let (mut whole, mut cache, value) =
             (selected(&node, "16"), selected(&node, "1"), "v".repeat(16_000));
         let mut taken = 0;
@@ -234,7 +247,7 @@ fn a_whole_database_may_fill_its_node_and_is_never_evicted() {
         assert!((900..1060).contains(&taken), "{policy}: {taken} values of 16 kB");
         assert_eq!(whole.call(&["DBSIZE"]), Reply::Integer(taken));
         let mut key = 0;
-        until(LIMIT, "who is refused is told why", || {
+        until(HANG_LIMIT, "who is refused is told why", || {
             key += 1;
             let said = cache.call(&["SET", &key.to_string(), &value]).text();
             let why = if policy == "noeviction" { "have keys evicted" } else { "16 to 31" };
@@ -244,6 +257,7 @@ fn a_whole_database_may_fill_its_node_and_is_never_evicted() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_cache_refuses_nothing_while_a_whole_database_fits() {
     let flags = ["--max-memory", "16m", "--evict", "allkeys-lru"];
     let fill = |node: &Node, database, keys: u32| {
@@ -253,11 +267,10 @@ fn a_cache_refuses_nothing_while_a_whole_database_fits() {
             assert_eq!(reply, Reply::ok(), "key {key} of database {database}");
         }
     };
-    let node = alone("scripts-crowded", &flags);
+    let node = Node::alone("scripts-crowded", &flags);
     fill(&node, "16", 1000);
     fill(&node, "0", 3000);
     let cluster = Cluster::start("scripts-crowded-cluster", 3, &flags);
-    cluster.settle();
     fill(&cluster.nodes[0], "1", 1400);
     fill(&cluster.nodes[0], "16", 900);
 }

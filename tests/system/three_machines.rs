@@ -20,6 +20,7 @@ const DESK: usize = NODES.len();
 const READY: &str = "is ready for clients at";
 
 #[test]
+#[ignore = "needs root, redis-cli and prometheus"]
 fn the_same_lines_start_restart_and_grow_a_cluster_that_is_watched_from_elsewhere() {
     let site = Site::new();
     for at in 0..=DESK {
@@ -49,6 +50,7 @@ fn the_same_lines_start_restart_and_grow_a_cluster_that_is_watched_from_elsewher
 }
 
 #[test]
+#[ignore = "needs root and redis-cli"]
 fn containers_come_back_at_other_addresses_before_their_names_follow() {
     let site = Site::new();
     let everywhere =
@@ -82,6 +84,7 @@ fn containers_come_back_at_other_addresses_before_their_names_follow() {
 }
 
 #[test]
+#[ignore = "needs root and redis-cli"]
 fn a_fourth_machine_does_not_stand_in_for_one_of_the_first_three() {
     let site = Site::with_names();
     let mut nodes = Vec::from([0, 1, 3].map(|at| site.start(at)));
@@ -92,6 +95,7 @@ fn a_fourth_machine_does_not_stand_in_for_one_of_the_first_three() {
 }
 
 #[test]
+#[ignore = "needs root and redis-cli"]
 fn what_the_first_machine_takes_once_it_is_ready_outlives_it() {
     let site = Site::with_names();
     let mut nodes = Vec::from([0, 1, 2].map(|at| site.start(at)));
@@ -107,6 +111,7 @@ fn what_the_first_machine_takes_once_it_is_ready_outlives_it() {
 }
 
 #[test]
+#[ignore = "needs root and redis-cli"]
 fn a_machine_that_was_tried_alone_is_not_called_well_beside_another() {
     let site = Site::with_names();
     let alone = |at: usize| {

@@ -308,8 +308,9 @@ fn counter(worker: usize, number: usize) -> String {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn traffic_finds_what_is_changed_lost_or_counted_twice() {
-    let server = crate::harness::tools::RedisServer::start();
+    let server = crate::harness::tools::RedisServer::start("");
     let records = (0..50).map(|at| (format!("r{at}").into_bytes(), vec![b'x'; at])).collect();
     let records = Records(Arc::new(records));
     let mut client = Client::connect(server.address);

@@ -1,38 +1,44 @@
-//! The released node and today's in one cluster: nodes are replaced one by one under load.
+//! A released node and the current one in one cluster: rolling upgrades and downgrades.
 //!
-//! `tests/run --full` builds the released node from its commit and names it in `PICCOLO_RELEASED`.
+//! `tests/run --full` runs these tests once for each release. `PICCOLO_RELEASED` is the path of the
+//! released node. `PICCOLO_RELEASED_VERSION` is its version, since 0.2.0 reports itself as 0.1.0.
 
 use std::env;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use piccolo_schema::key_slot::slot_of;
 
 use crate::collections::models::{compare, planned, say, written};
-use crate::harness::process::{piccolo, show};
-use crate::harness::{Client, Cluster, Node, Reply, until};
-use crate::loadgen::{end_without_loss, verify, wait_for_keys};
+use crate::harness::process::{folder, piccolo, show};
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, cpu, until};
+use crate::loadgen::{end_without_error, verify, wait_for_keys};
 
 /// Keys that share a slot, beside those that are written all the time.
 const TAGGED: usize = 300;
 /// Of collections: so many that each node leads some.
 const SIZES: [usize; 8] = [1, 2, 3, 4, 5, 6, 200, 10_000];
-/// How long verify may take to read everything back.
-const READ_BACK_LIMIT: Duration = Duration::from_mins(2);
 
 /// Up one by one, one of them back and up again, with a crash and a leave while they are mixed.
 #[test]
-#[ignore = "the long set builds the released node"]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
+    let _cpu = cpu::reserve();
     let released = released();
-    let mut cluster = Cluster::start_as("upgrade", 3, &[], &released);
+    let mut cluster = start_released("upgrade");
     write_tagged(&mut cluster.nodes[0].connect());
     let mut verify = verify(&cluster, "upgrade", &[]);
     wait_for_keys(&cluster, 2000 + TAGGED as i64);
     replace(&mut cluster, 0, &piccolo());
     every_client_finds_all(&cluster);
-    for reply in try_what_is_new(&cluster.nodes[0]) {
-        assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+    let (replies, served) = (
+        try_features_of_0_2(&cluster.nodes[0]),
+        [Reply::ok(), Reply::Integer(1), Reply::Integer(0)],
+    );
+    if is_0_1() {
+        let is_refusal = |reply: &Reply| reply.text().contains("upgrade every node first");
+        assert!(replies.iter().all(is_refusal), "{replies:?}");
+    } else {
+        assert_eq!(replies, served);
     }
     // Crashed, and started again as what it was not before.
     cluster.nodes[1].kill();
@@ -44,11 +50,8 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         replace(&mut cluster, at, &piccolo());
         every_client_finds_all(&cluster);
     }
-    assert_eq!(
-        try_what_is_new(&cluster.nodes[0]),
-        [Reply::ok(), Reply::Integer(1), Reply::Integer(0)]
-    );
-    let found = end_without_loss(&mut verify, READ_BACK_LIMIT);
+    assert_eq!(try_features_of_0_2(&cluster.nodes[0]), served);
+    let found = end_without_error(&mut verify);
     for node in &cluster.nodes {
         let printed = node.running().printed();
         assert!(!printed.contains("cannot be read"), "{}: {printed}", node.name);
@@ -57,40 +60,93 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
 }
 
 #[test]
-#[ignore = "the long set builds the released node"]
-fn collections_are_refused_until_the_last_released_node_is_replaced() {
-    let mut cluster = Cluster::start_as("upgrade-refused", 3, &[], &released());
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn collections_are_accepted_once_every_node_supports_them() {
+    let mut cluster = start_released("upgrade-mixed");
     (0..2).for_each(|at| replace(&mut cluster, at, &piccolo()));
     let mut client = cluster.nodes[0].connect();
-    for command in planned(&SIZES).1 {
-        let reply = say(&mut client, &command);
-        assert!(reply.text().contains("upgrade every node first"), "{command:.40}: {reply:?}");
+    let mut models = None;
+    if is_0_1() {
+        for command in planned(&SIZES).1 {
+            let reply = say(&mut client, &command);
+            assert!(reply.text().contains("upgrade every node first"), "{command:.40}: {reply:?}");
+        }
+        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(0));
+    } else {
+        compare(&mut cluster.nodes[2].connect(), models.insert(written(&mut client, &SIZES)));
     }
-    assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(0));
     replace(&mut cluster, 2, &piccolo());
-    compare(&mut cluster.nodes[2].connect(), &written(&mut client, &SIZES));
+    let models = models.unwrap_or_else(|| written(&mut client, &SIZES));
+    compare(&mut cluster.nodes[2].connect(), &models);
+}
+
+/// Release 0.1.0 has no data directories: its nodes are upgraded first, then restarted with one.
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn data_directories_survive_a_rolling_upgrade_and_an_outage() {
+    let root = folder("upgrade-data");
+    let give_directory = |node: &mut Node| {
+        let data = root.join(&node.name);
+        node.add_flags(["--sync=always", "--data-dir", data.to_str().unwrap()]);
+    };
+    let mut cluster = Cluster::start_with("upgrade-disks", 3, &[], |node| {
+        node.set_program(&released());
+        if !is_0_1() {
+            give_directory(node);
+        }
+    });
+    write_tagged(&mut cluster.nodes[0].connect());
+    if is_0_1() {
+        (0..3).for_each(|at| replace(&mut cluster, at, &piccolo()));
+        cluster.nodes.iter_mut().for_each(give_directory);
+    }
+    let mut client = cluster.nodes[0].connect();
+    let mut models = written(&mut client, &SIZES);
+    let script = client.call(&["SCRIPT", "LOAD", "return redis.call('get', KEYS[1])"]).text();
+    assert_eq!(client.call(&["SELECT", "16"]), Reply::ok());
+    assert_eq!(client.call(&["SET", "k", "in database 16"]), Reply::ok());
+
+    for at in 0..3 {
+        replace(&mut cluster, at, &piccolo());
+        let mut client = cluster.nodes[(at + 1) % 3].connect();
+        for model in &mut models {
+            assert_eq!(say(&mut client, &model.change()).error(), None, "{}", model.key);
+        }
+        compare(&mut cluster.nodes[at].connect(), &models);
+    }
+    cluster.kill_all();
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.settle();
+    every_client_finds_all(&cluster);
+    let mut client = cluster.nodes[0].connect();
+    compare(&mut client, &models);
+    assert_eq!(client.call(&["SELECT", "16"]), Reply::ok());
+    assert_eq!(client.call(&["EVALSHA", &script, "1", "k"]), Reply::bulk(b"in database 16"));
 }
 
 #[test]
-#[ignore = "the long set builds the released node"]
-fn a_released_node_that_joins_gets_no_slot_with_collections() {
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn a_released_node_that_joins_gets_the_slots_that_it_can_hold() {
     let mut cluster = Cluster::start("upgrade-late", 3, &[]);
     let (mut client, admin) = (cluster.nodes[0].connect(), cluster.nodes[0].admin);
     let mut models = written(&mut client, &SIZES);
     let slots: Vec<usize> =
         models.iter().map(|model| slot_of(model.key.as_bytes()).index()).collect();
-    let late = Node::new("d", &cluster.folder).program(&released());
-    cluster.nodes.push(late.flags(["--join", &cluster.seeds()]));
-    cluster.nodes[3].start();
-    until(READ_BACK_LIMIT, "it has all other slots that are meant for it", || {
+    join_released(&mut cluster, "d");
+    until(HANG_LIMIT, "it has the slots that it can hold", || {
         for model in &mut models {
             assert_eq!(say(&mut client, &model.change()).error(), None, "{}", model.key);
         }
         let (leaders, wished) = (admin.leaders()?, admin.wished()?);
-        assert!(slots.iter().all(|slot| leaders[*slot] != "d"));
+        let leads_collections = slots.iter().any(|slot| leaders[*slot] == "d");
         let astray: Vec<usize> =
             (0..leaders.len()).filter(|at| leaders[*at] != wished[*at]).collect();
-        let is_done = !astray.is_empty() && astray.iter().all(|slot| slots.contains(slot));
+        let is_done = if is_0_1() {
+            assert!(!leads_collections);
+            !astray.is_empty() && astray.iter().all(|slot| slots.contains(slot))
+        } else {
+            astray.is_empty() && leads_collections
+        };
         is_done.then_some(()).ok_or(format!("{} slots are astray", astray.len()))
     });
     let printed = cluster.nodes[3].running().printed();
@@ -103,15 +159,13 @@ fn a_released_node_that_joins_gets_no_slot_with_collections() {
 }
 
 #[test]
-#[ignore = "the long set builds the released node"]
-fn collections_pass_a_released_node_by_when_their_holder_stops() {
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn collections_survive_when_their_holder_stops_beside_a_released_node() {
     let flags = ["--replicas", "1"];
     let mut cluster = Cluster::start("upgrade-passed", 2, &flags);
     let models = written(&mut cluster.nodes[0].connect(), &SIZES);
-    let late = Node::new("c", &cluster.folder).program(&released());
-    cluster.nodes.push(late.flags(["--join", &cluster.seeds()]));
-    cluster.nodes[2].start();
-    until(READ_BACK_LIMIT, "it leads a slot", || {
+    join_released(&mut cluster, "c");
+    until(HANG_LIMIT, "it leads a slot", || {
         let leads = cluster.nodes[0].admin.leaders()?.iter().any(|leader| leader == "c");
         leads.then_some(()).ok_or("none".to_owned())
     });
@@ -120,10 +174,32 @@ fn collections_pass_a_released_node_by_when_their_holder_stops() {
 }
 
 fn released() -> PathBuf {
-    env::var_os("PICCOLO_RELEASED").expect("the released node").into()
+    env::var_os("PICCOLO_RELEASED").expect("PICCOLO_RELEASED names the released node").into()
 }
 
-fn try_what_is_new(node: &Node) -> [Reply; 3] {
+/// Whether the release is 0.1.0, which has no disks, collections, scripts or databases.
+fn is_0_1() -> bool {
+    match env::var("PICCOLO_RELEASED_VERSION").as_deref() {
+        Ok("0.1.0") => true,
+        Ok("0.2.0") => false,
+        other => panic!("PICCOLO_RELEASED_VERSION must be 0.1.0 or 0.2.0: {other:?}"),
+    }
+}
+
+#[track_caller]
+fn start_released(test: &str) -> Cluster {
+    Cluster::start_with(test, 3, &[], |node| node.set_program(&released()))
+}
+
+#[track_caller]
+fn join_released(cluster: &mut Cluster, name: &str) {
+    let mut node = Node::new(name, &cluster.folder).flags(["--join", &cluster.seeds()]);
+    node.set_program(&released());
+    node.start();
+    cluster.nodes.push(node);
+}
+
+fn try_features_of_0_2(node: &Node) -> [Reply; 3] {
     let commands: [&[&str]; 3] =
         [&["SELECT", "1"], &["EVAL", "return 1", "1", "k"], &["MOVE", "k", "2"]];
     commands.map(|command| node.connect().call(command))
@@ -135,11 +211,8 @@ fn replace(cluster: &mut Cluster, at: usize, program: &Path) {
     if cluster.nodes[at].process.is_some() {
         cluster.nodes[at].stop();
     }
-    let (seeds, old) = (cluster.seeds(), &cluster.nodes[at]);
-    let addresses = [old.client, old.cluster_client, old.peer, old.admin.0];
-    let node = Node::at(&old.name, addresses, &cluster.folder).program(program);
-    cluster.nodes[at] = node.flags(["--join", seeds.as_str()]);
-    cluster.nodes[at].start();
+    cluster.nodes[at].set_program(program);
+    cluster.rejoin(at);
     cluster.nodes[at].wait_ready();
     cluster.settle();
 }

@@ -8,7 +8,7 @@ use crate::harness::cluster::{PASSWORD, SETTLE_LIMIT};
 use crate::harness::network::Network;
 use crate::harness::process::{folder, show};
 use crate::harness::wait::pass;
-use crate::harness::{Cluster, Process};
+use crate::harness::{Cluster, HANG_LIMIT, Process, cpu};
 use crate::histories::{Seen, Sharers};
 use crate::loadgen::verify;
 
@@ -16,13 +16,13 @@ const NODES: usize = 5;
 /// How long a node stands still, or halves of the cluster are apart.
 const STILL: Duration = Duration::from_secs(3);
 const APART: Duration = Duration::from_secs(8);
-/// How long verify may take to read everything back.
-const READ_BACK_LIMIT: Duration = Duration::from_mins(2);
 
 /// Every frame between nodes, and between them and their clients, is late, and some are lost. What
 /// was acknowledged is there in the end, and the answers to all who share keys fit together.
 #[test]
+#[ignore = "needs root and python"]
 fn trouble_of_every_kind_behind_bad_cables_loses_nothing() {
+    let _cpu = cpu::reserve();
     let mut network = Network::new(NODES);
     let logs = folder("cables");
     let _cables: Vec<Process> = (0..NODES).map(|at| network.spoil(at, &logs)).collect();
@@ -36,10 +36,11 @@ fn trouble_of_every_kind_behind_bad_cables_loses_nothing() {
     one_leaves_while_two_cannot_talk(&mut cluster, &network);
     cluster.settle();
 
+    sharers.wait_for_calls(2000);
     let seen = sharers.judge();
     assert!(verify.ended().is_none(), "verify ended early: {}", verify.printed());
     verify.signal("TERM");
-    let status = verify.wait(READ_BACK_LIMIT);
+    let status = verify.wait(HANG_LIMIT);
     let printed = verify.printed();
     let found: Value = serde_json::from_str(&printed).expect("verify prints JSON alone");
     for count in ["lost", "stale", "corrupt", "unread"] {
@@ -51,7 +52,7 @@ fn trouble_of_every_kind_behind_bad_cables_loses_nothing() {
          keys, {unknown} unknown, {refused} refused, {crowded} keys too crowded to judge\n",
         found["acknowledged"], found["unknown"], found["refused"]
     ));
-    assert!(calls > 2000 && crowded * 5 < keys, "{seen:?}");
+    assert!(crowded * 5 < keys, "{seen:?}");
 }
 
 fn a_crash_while_another_stands_still(cluster: &mut Cluster) {

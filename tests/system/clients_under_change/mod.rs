@@ -5,22 +5,22 @@ mod program;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::process::Command;
 
-use crate::harness::process::show;
-use crate::harness::{Client, Cluster, Reply, until};
+use crate::harness::process::{piccolo, run_well, show};
+use crate::harness::{Client, Cluster, HANG_LIMIT, Reply, cpu, until};
 use program::{Count, Mode, Outcome, Program};
 
 /// Operations that every program must do in a phase, so that it goes all through each of them.
 const OPS_PER_PHASE: u64 = 150;
-/// How long a phase may take, with all programs on two cores.
-const PHASE_LIMIT: Duration = Duration::from_mins(3);
 /// Keys that nobody touches, so that a scan has something to walk over.
 const IDLE_KEYS: usize = 5_000;
 
 #[test]
+#[ignore = "needs redis-cli, redis-benchmark, python with redis-py, node and piccolo-rust-clients"]
 fn no_client_notices_that_a_node_joins_and_another_leaves() {
-    let mut cluster = Cluster::start("clients-under-change", 3, &[]);
+    let _cpu = cpu::reserve();
+    let mut cluster = Cluster::start_paced("clients-under-change", 3, &[]);
     let (a, b, c) = (0, 1, 2);
     fill(&mut cluster.nodes[a].connect());
     let doors = |mode| match mode {
@@ -31,16 +31,22 @@ fn no_client_notices_that_a_node_joins_and_another_leaves() {
     let mut programs = start_all(doors, &cluster.folder);
     phase("before", &mut programs);
 
-    let during = ops(&programs);
-    cluster.add(&[]);
+    // The pause makes every client work while the join is half done, however slow the client is.
+    let d = cluster.start_joining(&[]);
+    until(HANG_LIMIT, "node d leads a slot", || {
+        match cluster.nodes[d].admin.metric("piccolo_slots_led")? {
+            0 => Err("it leads none".to_owned()),
+            _ => Ok(()),
+        }
+    });
+    moves(&cluster, "pause");
+    phase("joining", &mut programs);
+    moves(&cluster, "resume");
     cluster.settle();
-    all_moved_on("the join", &programs, &during);
     phase("joined", &mut programs);
 
-    let during = ops(&programs);
     cluster.nodes[c].stop();
     cluster.settle();
-    all_moved_on("the leave", &programs, &during);
     phase("left", &mut programs);
 
     let outcomes: Vec<(String, Outcome)> =
@@ -70,7 +76,7 @@ fn ops(programs: &[Program]) -> Vec<u64> {
 #[track_caller]
 fn phase(name: &str, programs: &mut [Program]) {
     let before = ops(programs);
-    until(PHASE_LIMIT, name, || {
+    until(HANG_LIMIT, name, || {
         for (program, before) in programs.iter_mut().zip(&before) {
             program.assert_runs();
             let done = program.ops() - before;
@@ -82,15 +88,10 @@ fn phase(name: &str, programs: &mut [Program]) {
     });
 }
 
-/// Every program did something since `before`.
 #[track_caller]
-fn all_moved_on(during: &str, programs: &[Program], before: &[u64]) {
-    for (program, before) in programs.iter().zip(before) {
-        let done = program.ops() - before;
-        // A run of redis-benchmark that is cut has done nothing that it would tell.
-        let stood = done == 0 && !program.is_cut_by_changes();
-        assert!(!stood, "{} did nothing during {during}", program.name());
-    }
+fn moves(cluster: &Cluster, verb: &str) {
+    let admin = cluster.nodes[0].admin.0.to_string();
+    run_well(Command::new(piccolo()).args(["moves", verb, "--admin", &admin]));
 }
 
 fn report(outcomes: &[(String, Outcome)]) {

@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::Process;
 use crate::harness::process::{run_well, rust_clients};
 use crate::harness::tools::{client_program, node_modules, python};
+use crate::harness::{HANG_LIMIT, Process};
 
 /// Scripts in `tests/compat/clients`, and the clients of `tests/compat/rust-clients`.
 pub(super) const CLIENTS: [&str; 7] = [
@@ -24,9 +23,6 @@ pub(super) const CLIENTS: [&str; 7] = [
 
 /// Keys that a client leaves behind: those it sets in turn, those of MGET, and its counter.
 pub(super) const KEYS_EACH: usize = 100 + 10 + 1;
-
-/// How long a program may take from the end of its input to its own.
-const END_LIMIT: Duration = Duration::from_mins(1);
 
 /// How a client connects, and so which door it comes by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,11 +90,6 @@ impl Program {
         told.map_or(0, |ops| ops.parse().expect("a number"))
     }
 
-    /// redis-benchmark reads the map of slots once per run.
-    pub(super) fn is_cut_by_changes(&self) -> bool {
-        self.mode == Mode::Cluster && !counts(&self.client)
-    }
-
     /// Fails if it has ended by itself, which it does when it met too much.
     #[track_caller]
     pub(super) fn assert_runs(&mut self) {
@@ -110,7 +101,7 @@ impl Program {
     #[track_caller]
     pub(super) fn finish(mut self) -> Outcome {
         self.process.close_stdin();
-        let status = self.process.wait(END_LIMIT);
+        let status = self.process.wait(HANG_LIMIT);
         assert!(status.success(), "{}: {status}: {}", self.client, self.process.printed());
         outcome(&last_line(&self.process))
     }

@@ -1,18 +1,16 @@
 //! Collections under `--max-memory`.
 
-use std::time::Duration;
-
 use piccolo_engine::store::collection::Kind;
 use piccolo_tests::model::Model;
 
 use super::models::{compare, say};
 use crate::evict::{CACHE, HELD_MAX, LIMIT, held};
-use crate::harness::{Cluster, Reply, until};
+use crate::harness::{Cluster, HANG_LIMIT, Reply, until};
 
 const ELEMENT_BYTES: usize = 200;
-const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn one_that_fills_a_node_is_refused_more_stays_whole_and_gives_all_back() {
     let cluster = Cluster::start("collections-full", 1, &CACHE[..2]);
     let mut client = cluster.nodes[0].connect();
@@ -29,7 +27,7 @@ fn one_that_fills_a_node_is_refused_more_stays_whole_and_gives_all_back() {
         compare(&mut client, std::slice::from_ref(&model));
         assert_eq!(client.call(&[take, &model.key, "1"]).error(), None);
         assert_eq!(say(&mut client, &model.delete()), Reply::Integer(1));
-        until(PATIENCE, "all is given back", || {
+        until(HANG_LIMIT, "all is given back", || {
             let (reply, held) = (client.call(&["SET", &model.key, "1", "XX"]), held(&cluster)[0]);
             (reply == Reply::Null && held < 1000)
                 .then_some(())
@@ -39,6 +37,7 @@ fn one_that_fills_a_node_is_refused_more_stays_whole_and_gives_all_back() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_cache_evicts_them_whole_and_so_do_its_copies() {
     let mut cluster = Cluster::start("collections-evict", 3, &CACHE);
     let (mut client, mut models) = (cluster.nodes[0].connect(), Vec::new());
@@ -49,7 +48,7 @@ fn a_cache_evicts_them_whole_and_so_do_its_copies() {
         assert_eq!(say(&mut client, &command).error(), None, "{}", model.key);
         models.push(model);
     }
-    until(PATIENCE, "all are near their limit", || {
+    until(HANG_LIMIT, "all are near their limit", || {
         let held = held(&cluster);
         let is_near = held.iter().all(|bytes| (LIMIT / 10 * 7..=LIMIT).contains(bytes));
         is_near.then_some(()).ok_or(format!("{held:?}"))

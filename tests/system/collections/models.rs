@@ -1,11 +1,9 @@
 //! Models of collections, and what a client finds of them.
 
-use std::time::Duration;
-
 use piccolo_engine::store::collection::Kind;
 use piccolo_tests::model::Model;
 
-use crate::harness::{Client, Reply, until};
+use crate::harness::{Client, HANG_LIMIT, Reply, until};
 
 /// Digits of an element.
 const DIGITS: usize = 10;
@@ -41,11 +39,10 @@ pub(crate) fn written(client: &mut Client, sizes: &[usize]) -> Vec<Model> {
 #[track_caller]
 pub(crate) fn compare(client: &mut Client, models: &[Model]) {
     for model in models {
-        let told =
-            until(Duration::from_mins(1), &model.read(), || match say(client, &model.read()) {
-                Reply::Array(told) => Ok(told),
-                other => Err(other.text()),
-            });
+        let told = until(HANG_LIMIT, &model.read(), || match say(client, &model.read()) {
+            Reply::Array(told) => Ok(told),
+            other => Err(other.text()),
+        });
         model.assert_is(&told.iter().map(Reply::text).collect::<Vec<_>>());
         assert_eq!(client.call(&["PEXPIRETIME", &model.key]), Reply::Integer(model.ends));
     }

@@ -1,13 +1,10 @@
 //! A consumer group works through the death of its leader, and of all nodes.
 
-use std::time::Duration;
-
 use piccolo_schema::key_slot::slot_of;
 
 use super::models::say;
 use crate::harness::process::folder;
-use crate::harness::{Client, Cluster, Node, Reply, until};
-use crate::outage::kill_all;
+use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, until};
 
 /// Jobs that are added in a round, and of those how many are left pending.
 const JOBS: usize = 200;
@@ -16,6 +13,7 @@ const LEFT: usize = 50;
 const ALL_OF_IT: &str = "XINFO STREAM jobs FULL COUNT 0";
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_group_does_each_job_once_through_a_killed_leader_and_a_restart_of_all() {
     let folder = folder("streams");
     let data = ["a", "b", "c"].map(|name| folder.join(format!("data-{name}")));
@@ -39,7 +37,7 @@ fn a_group_does_each_job_once_through_a_killed_leader_and_a_restart_of_all() {
 
     cluster.nodes[leader].start();
     cluster.settle();
-    kill_all(&mut cluster);
+    cluster.kill_all();
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.settle();
     work(&mut finding(&cluster.nodes[leader], &before), 3, &mut done);
@@ -49,11 +47,9 @@ fn a_group_does_each_job_once_through_a_killed_leader_and_a_restart_of_all() {
 /// A client that has seen the stream served, and just as it was `before`.
 fn finding(node: &Node, before: &Reply) -> Client {
     let mut client = node.connect();
-    let found = until(Duration::from_mins(2), "the stream is served", || {
-        match say(&mut client, ALL_OF_IT) {
-            Reply::Error(text) => Err(text),
-            found => Ok(found),
-        }
+    let found = until(HANG_LIMIT, "the stream is served", || match say(&mut client, ALL_OF_IT) {
+        Reply::Error(text) => Err(text),
+        found => Ok(found),
     });
     assert_eq!(found, *before);
     client

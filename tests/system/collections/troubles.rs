@@ -14,8 +14,7 @@ use piccolo_tests::model::Model;
 use super::models::{compare, say, written};
 use crate::disk::SmallDisk;
 use crate::harness::process::{folder, piccolo, run_well, show};
-use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, until};
-use crate::outage::kill_all;
+use crate::harness::{Client, Cluster, Node, Reply, Stopwatch, cpu, until};
 
 const LIMIT: Duration = Duration::from_mins(5);
 
@@ -28,7 +27,9 @@ const BURST: usize = 4;
 const SMOOTH_ELEMENTS_MAX: usize = 100_000;
 
 #[test]
+#[ignore = "needs root"]
 fn nothing_is_lost_while_nodes_join_leave_are_killed_and_come_back_from_disk() {
+    let _cpu = cpu::reserve();
     let size = env::var("PICCOLO_ELEMENTS").map_or(20_000, |size| size.parse().unwrap());
     let folder = folder("collections");
     // On a small disk a log is soon rewritten.
@@ -36,7 +37,7 @@ fn nothing_is_lost_while_nodes_join_leave_are_killed_and_come_back_from_disk() {
     let data = ["a", "b", "c", "d"].map(|name| disk.0.join(name));
     let flags =
         |at: usize| ["--sync=always", "--drain=240", "--data-dir", data[at].to_str().unwrap()];
-    let mut first = Node::new("a", &folder).flags(flags(0)).flags(["--create"]);
+    let mut first = Node::new("a", &folder).flags(flags(0)).flags(["--create"]).paced();
     first.start();
     first.wait_ready();
     let models = written(&mut first.connect(), &[size, 20]);
@@ -59,7 +60,7 @@ fn nothing_is_lost_while_nodes_join_leave_are_killed_and_come_back_from_disk() {
     });
     stage.play("logs are rewritten, and all are killed", Writer::exactly_once, |cluster| {
         outgrow_logs(cluster, &disk.0, 100_000 + 4 * size);
-        kill_all(cluster);
+        cluster.kill_all();
         cluster.nodes.iter_mut().for_each(Node::start);
     });
 }

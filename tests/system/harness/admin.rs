@@ -11,7 +11,7 @@ use serde_json::Value;
 pub(crate) const SLOTS: usize = 16384;
 
 /// How long the admin door may take to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const ANSWER_LIMIT: Duration = Duration::from_mins(1);
 
 /// The admin door at one address.
 #[derive(Clone, Copy, Debug)]
@@ -20,11 +20,11 @@ pub(crate) struct Admin(pub(crate) SocketAddr);
 impl Admin {
     /// Status and body of `GET path`; why not, if nobody answers.
     pub(crate) fn get(self, path: &str) -> Result<(u16, String), String> {
-        self.request("GET", path)
+        self.request("GET", path, "")
     }
 
     pub(crate) fn post(self, path: &str) -> Result<(u16, String), String> {
-        self.request("POST", path)
+        self.request("POST", path, "")
     }
 
     /// Succeeds if `/readyz` says 200.
@@ -66,11 +66,27 @@ impl Admin {
         leaders(&ranges)
     }
 
-    /// Whether no slot is left to move, and each has all copies that are asked for, as far as this
-    /// node knows. With fewer nodes than copies that is never so.
-    pub(crate) fn complete(self) -> Result<bool, String> {
+    /// Succeeds if no slot is left to move or to copy, as far as this node knows.
+    pub(crate) fn rebalanced(self) -> Result<(), String> {
         let cluster = self.json("/v1/cluster")?;
-        Ok(cluster["moves"]["slots_left"] == 0 && cluster["slots_short_of_copies"] == 0)
+        let members = |state: &str| cluster["members"][state].as_u64().unwrap_or(0);
+        // A stopped or dead member keeps its copies during its grace period.
+        let can_copy = members("stopped") + members("dead") == 0
+            && Some(members("alive")) >= cluster["copies"].as_u64();
+        let (left, short) = (&cluster["moves"]["slots_left"], &cluster["slots_short_of_copies"]);
+        if *left == 0 && (*short == 0 || !can_copy) {
+            return Ok(());
+        }
+        Err(format!("{left} slots are to move, {short} are short of copies"))
+    }
+
+    /// The sum of the series of `/metrics` that begin with this name, and with these labels if any.
+    pub(crate) fn metric(self, series: &str) -> Result<u64, String> {
+        let (_, text) = self.get("/metrics")?;
+        let rests = text.lines().filter_map(|line| line.strip_prefix(series));
+        let rests = rests.filter(|rest| rest.starts_with([' ', '{', ',', '}']));
+        let values = rests.filter_map(|rest| rest.rsplit(' ').next()?.parse::<u64>().ok());
+        values.reduce(|sum, value| sum + value).ok_or_else(|| format!("no metric {series}"))
     }
 
     fn list(self, path: &str, field: &str) -> Result<Vec<Value>, String> {
@@ -85,20 +101,27 @@ impl Admin {
             .map_err(|error| format!("{path} answers {status}, not JSON: {error}: {body}"))
     }
 
-    fn request(self, method: &str, path: &str) -> Result<(u16, String), String> {
-        let text = self.exchange(method, path).map_err(|error| format!("{}: {error}", self.0))?;
+    /// Status and body of the answer to any request.
+    pub(crate) fn request(
+        self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<(u16, String), String> {
+        let text =
+            self.exchange(method, path, body).map_err(|error| format!("{}: {error}", self.0))?;
         let (head, body) = text.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
         Ok((status.ok_or_else(|| format!("no status in {head:?}"))?, body.to_owned()))
     }
 
-    fn exchange(self, method: &str, path: &str) -> std::io::Result<String> {
+    fn exchange(self, method: &str, path: &str, body: &str) -> std::io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&self.0, ANSWER_LIMIT)?;
         stream.set_read_timeout(Some(ANSWER_LIMIT))?;
         // HTTP/1.0: the body ends with the connection and is never cut into chunks.
-        let host = self.0;
-        let head = format!("{method} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: 0\r\n\r\n");
-        stream.write_all(head.as_bytes())?;
+        let (host, length) = (self.0, body.len());
+        let head = format!("{method} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {length}");
+        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
         let mut text = String::new();
         stream.read_to_string(&mut text)?;
         Ok(text)

@@ -8,22 +8,26 @@ use std::time::Duration;
 
 use super::network::Network;
 use super::process::{MARK, folder, piccolo};
-use super::{Admin, Client, Process, ports, until};
+use super::wait::until_every;
+use super::{Admin, Client, HANG_LIMIT, Process, Stopwatch, ports, until};
 
-/// How long a cluster may take to come up, or to settle after a node came or went. Quiet takes 2
-/// to 10 s, a dead node's grace 30 s; the rest is room for a busy machine.
-pub(crate) const SETTLE_LIMIT: Duration = Duration::from_mins(2);
+/// How long a cluster may take to come up, or to settle after a node came or went.
+pub(crate) const SETTLE_LIMIT: Duration = HANG_LIMIT;
 /// A password, since nodes in namespaces listen beyond loopback.
 pub(crate) const PASSWORD: &str = "a-password-of-the-cases";
 /// Where a relay takes questions to the admin door of a node in a namespace.
 const RELAY_PORT: u16 = 7391;
-/// How long the table of leaders must stay the same to count as settled, if it is not that of the
-/// ring: slots wait 30 s for a node that died. Longer than the 2 s of quiet that a change of
-/// members waits for.
-const SAME_FOR: Duration = Duration::from_secs(6);
 /// How long the table of leaders must stay as it is once every slot is in its place: what nodes say
 /// of themselves may be half a second old.
 const IN_PLACE_FOR: Duration = Duration::from_secs(1);
+/// Time between two checks whether a cluster has settled. Each costs its nodes some CPU.
+const SETTLE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Two cores run up to five nodes and their clients: pinned threads would compete for one core.
+const DEFAULT_FLAGS: [[&str; 2]; 2] = [["--shards", "2"], ["--pin", "off"]];
+/// Rebalancing at full speed, as in `piccolo dev`.
+const UNPACED_FLAGS: [[&str; 2]; 2] =
+    [["--move-steps-per-second", "0"], ["--move-slots-max", "1024"]];
 
 /// One node: its command line, and its process while it runs.
 #[derive(Debug)]
@@ -41,6 +45,8 @@ pub(crate) struct Node {
     folder: PathBuf,
     /// What it runs, if that is not the `piccolo` of the other cases.
     program: Option<PathBuf>,
+    /// Whether it migrates slots at the default pace.
+    is_paced: bool,
     pub(crate) process: Option<Process>,
 }
 
@@ -49,6 +55,15 @@ impl Node {
     pub(crate) fn new(name: &str, folder: &Path) -> Self {
         let address = || SocketAddr::from((Ipv4Addr::LOCALHOST, ports::free()));
         Self::at(name, [address(), address(), address(), address()], folder)
+    }
+
+    /// A ready node that is a cluster by itself.
+    #[track_caller]
+    pub(crate) fn alone(test: &str, flags: &[&str]) -> Self {
+        let mut node = Self::new("a", &folder(test)).flags(["--create"]).flags(flags.to_vec());
+        node.start();
+        node.wait_ready();
+        node
     }
 
     /// A node on the given client, cluster client, peer and admin address.
@@ -65,20 +80,32 @@ impl Node {
             inside: Vec::new(),
             folder: folder.to_path_buf(),
             program: None,
+            is_paced: false,
             process: None,
         }
     }
 
-    /// Another build of `piccolo`.
+    /// Runs this build of `piccolo` from its next start on, at the default pace: release 0.1.0 has
+    /// no flag to change the pace.
+    pub(crate) fn set_program(&mut self, program: &Path) {
+        (self.program, self.is_paced) = (Some(program.to_path_buf()), true);
+    }
+
+    /// Migrates slots at the default pace, as do the nodes that join it.
     #[must_use]
-    pub(crate) fn program(mut self, program: &Path) -> Self {
-        self.program = Some(program.to_path_buf());
+    pub(crate) fn paced(mut self) -> Self {
+        self.is_paced = true;
         self
+    }
+
+    /// Adds flags for its next start.
+    pub(crate) fn add_flags<'a>(&mut self, flags: impl IntoIterator<Item = &'a str>) {
+        self.flags.extend(flags.into_iter().map(str::to_owned));
     }
 
     #[must_use]
     pub(crate) fn flags<'a>(mut self, flags: impl IntoIterator<Item = &'a str>) -> Self {
-        self.flags.extend(flags.into_iter().map(str::to_owned));
+        self.add_flags(flags);
         self
     }
 
@@ -93,12 +120,15 @@ impl Node {
         let mut words = self.inside.clone();
         words.push(self.program.clone().unwrap_or_else(piccolo).display().to_string());
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).args(["serve", "--name", &self.name]);
+        command.args(&words[1..]).arg("serve");
         command.args(["--client", &self.client.to_string(), "--peer", &self.peer.to_string()]);
         command.args(["--admin", &self.admin_listens.to_string()]);
         command.args(["--cluster-client", &self.cluster_client.to_string()]);
-        // Two cores run up to four nodes and their clients: pinned threads would sit on each other.
-        command.args(["--shards", "2", "--pin", "off"]).args(&self.flags);
+        let pace = UNPACED_FLAGS.into_iter().filter(|_| !self.is_paced);
+        let defaults = [["--name", &self.name]].into_iter().chain(DEFAULT_FLAGS).chain(pace);
+        // A flag that stands twice is refused, whatever its value.
+        let is_given = |flag| self.flags.iter().any(|given| given.split('=').next() == Some(flag));
+        command.args(defaults.filter(|[flag, _]| !is_given(*flag)).flatten()).args(&self.flags);
         command.env(MARK, &self.folder);
         command
     }
@@ -124,7 +154,7 @@ impl Node {
     pub(crate) fn kill(&mut self) {
         let mut process = self.process.take().expect("the node runs");
         process.signal("KILL");
-        process.wait(Duration::from_secs(10));
+        process.wait(HANG_LIMIT);
     }
 
     /// Stops it by SIGTERM and waits for its clean end.
@@ -158,15 +188,27 @@ impl Cluster {
     /// A settled cluster of nodes `a`, `b`, `c` and so on. The first creates it, the others join.
     #[track_caller]
     pub(crate) fn start(case: &str, count: usize, flags: &[&str]) -> Self {
-        Self::start_as(case, count, flags, &piccolo())
+        Self::start_with(case, count, flags, |_| {})
     }
 
-    /// A settled cluster of another build of `piccolo`.
+    /// As [`Self::start`], for tests of slot migration under load: at the default pace.
     #[track_caller]
-    pub(crate) fn start_as(case: &str, count: usize, flags: &[&str], program: &Path) -> Self {
+    pub(crate) fn start_paced(case: &str, count: usize, flags: &[&str]) -> Self {
+        Self::start_with(case, count, flags, |node| node.is_paced = true)
+    }
+
+    /// As [`Self::start`], with a change to each node before it starts.
+    #[track_caller]
+    pub(crate) fn start_with(
+        case: &str,
+        count: usize,
+        flags: &[&str],
+        prepare: impl Fn(&mut Node),
+    ) -> Self {
         let folder = folder(case);
-        let node = |at| Node::new(&name(at), &folder).flags(flags.iter().copied()).program(program);
-        let nodes: Vec<Node> = (0..count).map(node).collect();
+        let node = |at| Node::new(&name(at), &folder).flags(flags.iter().copied());
+        let mut nodes: Vec<Node> = (0..count).map(node).collect();
+        nodes.iter_mut().for_each(prepare);
         let peers: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();
         let seeds = peers.join(",");
         let mut nodes: Vec<Node> = nodes
@@ -203,7 +245,7 @@ impl Cluster {
             let addresses = [client, cluster, peer, admin];
             let flags = ["--join", &seeds, "--expect", &expect, "--requirepass", PASSWORD];
             let node = Node::at(&name(at), addresses, &folder).flags(flags);
-            let mut node = node.inside(&network.inside(at));
+            let mut node = node.inside(&network.inside(at)).paced();
             node.start();
             node.admin = Admin(network.address(at, RELAY_PORT));
             node
@@ -217,13 +259,43 @@ impl Cluster {
     /// Starts one more node and waits until it is ready; its place in `nodes`.
     #[track_caller]
     pub(crate) fn add(&mut self, flags: &[&str]) -> usize {
+        let at = self.start_joining(flags);
+        self.nodes[at].wait_ready();
+        at
+    }
+
+    /// Starts one more node, at the pace of the others; its place in `nodes`.
+    #[track_caller]
+    pub(crate) fn start_joining(&mut self, flags: &[&str]) -> usize {
         let at = self.nodes.len();
         let node = Node::new(&name(at), &self.folder).flags(flags.iter().copied());
         let mut node = node.flags(["--join", &self.seeds()]);
+        node.is_paced = self.nodes[0].is_paced;
         node.start();
-        node.wait_ready();
         self.nodes.push(node);
         at
+    }
+
+    /// Starts a node again, with `--join` in place of its `--create` or of its former seeds.
+    #[track_caller]
+    pub(crate) fn rejoin(&mut self, at: usize) {
+        let seeds: Vec<String> = self.nodes.iter().map(|node| node.peer.to_string()).collect();
+        let node = &mut self.nodes[at];
+        node.flags.retain(|flag| flag != "--create");
+        if let Some(join) = node.flags.iter().position(|flag| flag == "--join") {
+            node.flags.drain(join..join + 2);
+        }
+        node.add_flags(["--join", &seeds.join(",")]);
+        node.start();
+    }
+
+    /// Kills all running nodes at once.
+    #[track_caller]
+    pub(crate) fn kill_all(&mut self) {
+        self.live().for_each(|node| node.running().signal("KILL"));
+        for mut process in self.nodes.iter_mut().filter_map(|node| node.process.take()) {
+            process.wait(HANG_LIMIT);
+        }
     }
 
     /// Peer addresses of the nodes that run, as `--join` takes them.
@@ -238,36 +310,19 @@ impl Cluster {
     }
 
     /// Waits until all live nodes see exactly the live nodes alive, agree on one leader for every
-    /// slot, each of them leads some, and nothing moves any more. Returns the leaders by slot.
+    /// slot, each of them leads some, and rebalancing is over. Returns the leaders by slot.
     #[track_caller]
     pub(crate) fn settle(&self) -> Vec<String> {
-        let mut last = (super::Stopwatch::start(), (Vec::new(), false));
-        until(SETTLE_LIMIT, "the cluster settles", || {
+        // From a node that is alone nothing can move anywhere.
+        let wait = if self.live().count() == 1 { Duration::ZERO } else { IN_PLACE_FOR };
+        let mut last: Option<(Stopwatch, Vec<String>)> = None;
+        until_every(SETTLE_INTERVAL, SETTLE_LIMIT, "the cluster settles", || {
+            let before = last.take();
             let leaders = self.agreed()?;
-            let in_place = self.in_place(&leaders)?;
-            let seen = (leaders, in_place);
-            if seen != last.1 {
-                last = (super::Stopwatch::start(), seen);
-                return Err("slots still moved a moment ago".to_owned());
-            }
-            let wait = match self.live().count() {
-                // From a node that is alone nothing can move anywhere.
-                1 => Duration::ZERO,
-                _ if in_place => IN_PLACE_FOR,
-                _ => SAME_FOR,
-            };
-            if last.0.passed() < wait {
-                return Err("slots moved a few seconds ago".to_owned());
-            }
-            Ok(seen.0)
-        })
-    }
-
-    /// Whether every node wants the slots where they are, and has nothing left to move or to copy.
-    fn in_place(&self, leaders: &[String]) -> Result<bool, String> {
-        let mut admins = self.live().map(|node| node.admin);
-        admins.try_fold(true, |all, admin| {
-            Ok(all && admin.wished()? == leaders && admin.complete()?)
+            let unchanged = before.filter(|(_, before)| *before == leaders);
+            let (since, _) =
+                last.insert(unchanged.unwrap_or((Stopwatch::start(), leaders.clone())));
+            (since.passed() >= wait).then_some(leaders).ok_or("slots moved just now".to_owned())
         })
     }
 
@@ -279,6 +334,7 @@ impl Cluster {
             let name = &node.name;
             let why = |error| format!("{name}: {error}");
             node.admin.ready().map_err(why)?;
+            node.admin.rebalanced().map_err(why)?;
             let members = node.admin.members().map_err(why)?;
             if alive(&members) != names {
                 return Err(format!("{name} sees {members:?}, alive are {names:?}"));
@@ -287,6 +343,9 @@ impl Cluster {
             let leading: BTreeSet<&str> = leaders.iter().map(String::as_str).collect();
             if leading != names {
                 return Err(format!("{name} sees slots led by {leading:?}, not by {names:?}"));
+            }
+            if node.admin.wished().map_err(why)? != leaders {
+                return Err(format!("{name} sees other leaders than its ring has"));
             }
             if agreed.as_ref().is_some_and(|others| *others != leaders) {
                 return Err(format!("{name} sees other leaders than the nodes before it"));

@@ -1,11 +1,14 @@
-//! What the cases stand on: processes, ports, clients, and waiting for a condition.
+//! What the tests stand on: processes, ports, clients, and waiting for a condition.
 
 pub(crate) mod admin;
 pub(crate) mod cluster;
+pub(crate) mod cpu;
 pub(crate) mod network;
 pub(crate) mod ports;
 pub(crate) mod process;
+mod programs;
 pub(crate) mod resp;
+pub(crate) mod rest;
 pub(crate) mod tools;
 pub(crate) mod wait;
 
@@ -13,4 +16,4 @@ pub(crate) use admin::Admin;
 pub(crate) use cluster::{Cluster, Node};
 pub(crate) use process::Process;
 pub(crate) use resp::{Client, Reply};
-pub(crate) use wait::{Stopwatch, until};
+pub(crate) use wait::{HANG_LIMIT, Stopwatch, until};

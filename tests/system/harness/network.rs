@@ -4,11 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{self, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use super::process::{run, run_well};
 use super::tools::script;
-use super::{Process, until};
+use super::{HANG_LIMIT, Process, until};
 
 /// The hardware address of nobody.
 const NOBODY: &str = "02:00:00:00:00:01";
@@ -101,7 +100,7 @@ impl Network {
         command.args(["--delay-ms", "2", "--jitter-ms", "4", "--loss-percent", "1"]);
         command.args(["--seed", &at.to_string()]);
         let mut cable = Process::start(&format!("cable-{at}"), command, folder);
-        until(Duration::from_secs(10), "the cable carries", || match cable.ended() {
+        until(HANG_LIMIT, "the cable carries", || match cable.ended() {
             Some(status) => panic!("the cable ended ({status}): {}", cable.printed()),
             None if cable.printed().contains("carries") => Ok(()),
             None => Err(cable.printed()),
@@ -158,6 +157,7 @@ fn ip(args: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root and python"]
 fn a_cut_namespace_is_unreachable_until_healed() {
     let network = Network::new(2);
     let target = network.address(1, 0).ip().to_string();
@@ -176,6 +176,7 @@ fn a_cut_namespace_is_unreachable_until_healed() {
 }
 
 #[test]
+#[ignore = "needs root and python"]
 fn a_namespace_cut_off_one_way_hears_and_is_not_heard() {
     let network = Network::new(2);
     let heard = |from: usize, to: usize| {

@@ -1,29 +1,57 @@
-//! Ports that nobody uses.
+//! Unused ports of loopback, reserved against other runs of these tests.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::process;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
 
-/// First port tried. All lie below the range that Linux gives to outgoing connections (32768 and
-/// up), so that no connection takes the port of a node between its death and its restart.
-const FIRST: u32 = 15_000;
-/// Ports from which this run draws.
-const RANGE: u32 = 16_000;
+/// The first port. All lie below the ephemeral range of Linux (32768 and up), so that neither a
+/// connection nor a listener on port 0 takes the port of a node that is restarting.
+const FIRST: u16 = 15_000;
+const BLOCKS: u16 = 160;
+const BLOCK_PORTS: u16 = 100;
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+/// A process owns a block of ports for as long as it listens on the block's first port.
+#[derive(Debug)]
+struct Blocks {
+    locks: Vec<TcpListener>,
+    unused: Range<u16>,
+}
+
+impl Blocks {
+    const fn new() -> Self {
+        Self { locks: Vec::new(), unused: 0..0 }
+    }
+
+    fn take(&mut self) -> u16 {
+        loop {
+            match self.unused.find(|port| is_free(*port)) {
+                Some(port) => return port,
+                None => self.reserve(),
+            }
+        }
+    }
+
+    fn reserve(&mut self) {
+        // Consecutive runs start at different blocks, away from each other's closing sockets.
+        let start = (process::id() % u32::from(BLOCKS)) as u16;
+        let mut firsts = (0..BLOCKS).map(|at| FIRST + (start + at) % BLOCKS * BLOCK_PORTS);
+        let lock = |first| Some((first, TcpListener::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
+        let (first, lock) = firsts.find_map(lock).expect("a free block of ports");
+        self.locks.push(lock);
+        self.unused = first + 1..first + BLOCK_PORTS;
+    }
+}
 
 /// A port of loopback on which neither TCP nor UDP is bound. Each call gives another one.
 pub(crate) fn free() -> u16 {
-    for _ in 0..RANGE {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = (FIRST + (process::id() * 61 + step) % RANGE) as u16;
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, port));
-        if tcp.is_ok() && udp.is_ok() {
-            return port;
-        }
-    }
-    panic!("no port between {FIRST} and {} is free", FIRST + RANGE)
+    static OURS: Mutex<Blocks> = Mutex::new(Blocks::new());
+    OURS.lock().unwrap_or_else(PoisonError::into_inner).take()
+}
+
+fn is_free(port: u16) -> bool {
+    let address = (Ipv4Addr::LOCALHOST, port);
+    TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
 }
 
 #[test]
@@ -31,4 +59,14 @@ fn a_free_port_can_be_bound_and_is_given_once() {
     let (one, two) = (free(), free());
     assert_ne!(one, two);
     assert!(TcpListener::bind((Ipv4Addr::LOCALHOST, one)).is_ok());
+}
+
+#[test]
+fn two_runs_get_different_ports() {
+    let mut runs = [Blocks::new(), Blocks::new()];
+    let mut given = std::collections::BTreeSet::new();
+    for at in 0..3 * usize::from(BLOCK_PORTS) {
+        let port = runs[at % 2].take();
+        assert!(given.insert(port), "{port} was given twice");
+    }
 }

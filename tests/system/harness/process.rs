@@ -9,7 +9,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use std::{env, process, thread};
 
-use super::until;
+use rustix::param::clock_ticks_per_second;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+
+pub(crate) use super::programs::{cerializer, loadgen, piccolo, rust_clients, tour};
+use super::{HANG_LIMIT, until};
 
 /// Lines of a log that a failed case shows at most.
 const LOG_LINES_SHOWN: usize = 60;
@@ -66,16 +70,25 @@ impl Process {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
+    /// Waits until it has printed `text`.
+    #[track_caller]
+    pub(crate) fn wait_for_output(&self, text: &str) {
+        until(HANG_LIMIT, &format!("{} prints {text:?}", self.name), || {
+            let printed = self.printed();
+            printed.contains(text).then_some(()).ok_or(printed)
+        });
+    }
+
     /// Sends a signal by name, as `kill -NAME` does, to the process alone.
     #[track_caller]
     pub(crate) fn signal(&self, signal: &str) {
-        kill(signal, &self.pid().to_string());
+        kill(signal, self.pid());
     }
 
     /// Sends a signal to its whole group, as a terminal does on Ctrl-C.
     #[track_caller]
     pub(crate) fn signal_group(&self, signal: &str) {
-        kill(signal, &format!("-{}", self.pid()));
+        kill_process_group(Pid::from_child(&self.child), named(signal)).expect("signal a group");
     }
 
     /// How it ended, or `None` while it runs.
@@ -88,6 +101,15 @@ impl Process {
     pub(crate) fn wait(&mut self, limit: Duration) -> ExitStatus {
         let what = format!("{} ends", self.name);
         until(limit, &what, || self.ended().ok_or_else(|| "it still runs".to_owned()))
+    }
+
+    /// CPU time that its threads have used, by `/proc`.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("it runs");
+        let (_, fields) = stat.rsplit_once(") ").expect("a name in parentheses");
+        let user_and_system = fields.split(' ').skip(11).take(2);
+        let ticks: u64 = user_and_system.map(|ticks| ticks.parse::<u64>().expect("ticks")).sum();
+        Duration::from_millis(ticks * 1000 / clock_ticks_per_second())
     }
 
     /// Bytes of memory that it has resident, by `/proc`.
@@ -113,8 +135,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         if self.ended().is_none() {
             // By its own id, group first: what it started ends with it.
-            let group = format!("-{}", self.pid());
-            drop(Command::new("kill").args(["-KILL", "--", &group]).status());
+            _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
             drop(self.child.kill());
             drop(self.child.wait());
         }
@@ -129,7 +150,7 @@ impl Drop for Process {
     }
 }
 
-/// A folder under `target/cases` that is empty at first, and stays for a look after a failure.
+/// A folder under `target/tmp/cases` that is empty at first, and stays for a look after a failure.
 pub(crate) fn folder(case: &str) -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -137,45 +158,6 @@ pub(crate) fn folder(case: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cases").join(name);
     fs::create_dir_all(&folder).expect("make a folder for the logs");
     folder
-}
-
-/// The `piccolo` that the cases run.
-#[track_caller]
-pub(crate) fn piccolo() -> PathBuf {
-    program("piccolo", "PICCOLO_BIN", "piccolo-engine")
-}
-
-/// The `loadgen` that the cases run.
-#[track_caller]
-pub(crate) fn loadgen() -> PathBuf {
-    program("loadgen", "PICCOLO_LOADGEN", "piccolo-loadgen")
-}
-
-/// The `cerializer` that the cases run.
-#[track_caller]
-pub(crate) fn cerializer() -> PathBuf {
-    program("cerializer", "PICCOLO_CERIALIZER", "piccolo-cerializer")
-}
-
-/// The program of `tests/compat/rust-clients`.
-#[track_caller]
-pub(crate) fn rust_clients() -> PathBuf {
-    program("piccolo-rust-clients", "PICCOLO_RUST_CLIENTS", "piccolo-rust-clients")
-}
-
-/// A program of ours: the one that `variable` names, or the release build.
-#[track_caller]
-fn program(name: &str, variable: &str, package: &str) -> PathBuf {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent");
-    let path =
-        env::var_os(variable).map_or_else(|| root.join("target/release").join(name), PathBuf::from);
-    assert!(
-        path.is_file(),
-        "{} is missing: `cargo build --release -p {package}` first, or name another one in \
-         {variable}",
-        path.display()
-    );
-    path
 }
 
 /// Runs a program to its end; its output as text, standard error behind standard output.
@@ -201,7 +183,8 @@ pub(crate) fn run_well(command: &mut Command) -> String {
 /// setting, and it names those that it does not know.
 fn forget_our_settings(command: &mut Command) {
     let ours = ["piccolo", "loadgen", "cerializer"];
-    if !ours.iter().any(|name| Path::new(command.get_program()).ends_with(name)) {
+    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
+    if !ours.iter().any(|name| program.to_string_lossy().starts_with(name)) {
         return;
     }
     let given: Vec<OsString> = command.get_envs().map(|(name, _)| name.to_owned()).collect();
@@ -212,10 +195,24 @@ fn forget_our_settings(command: &mut Command) {
     }
 }
 
+/// Sends a signal by name to a process that a test has started.
 #[track_caller]
-fn kill(signal: &str, target: &str) {
-    let signal = format!("-{signal}");
-    run_well(Command::new("kill").args([&signal, "--", target]));
+pub(crate) fn kill(signal: &str, pid: u32) {
+    let pid = Pid::from_raw(pid as i32).expect("a process id");
+    kill_process(pid, named(signal)).expect("signal a process");
+}
+
+#[track_caller]
+fn named(signal: &str) -> Signal {
+    match signal {
+        "CONT" => Signal::CONT,
+        "HUP" => Signal::HUP,
+        "INT" => Signal::INT,
+        "KILL" => Signal::KILL,
+        "STOP" => Signal::STOP,
+        "TERM" => Signal::TERM,
+        _ => panic!("unknown signal {signal}"),
+    }
 }
 
 #[expect(clippy::print_stderr, reason = "what a failed case has to say")]
@@ -225,12 +222,13 @@ pub(crate) fn show(text: &str) {
 
 #[test]
 fn a_process_is_signalled_and_waited_for() {
-    let mut sleeper = Command::new("sleep");
-    sleeper.arg("1000");
-    let mut process = Process::start("sleep", sleeper, &folder("process"));
+    let mut reader = Command::new("sh");
+    reader.args(["-c", "echo waiting; read line"]);
+    let mut process = Process::start_open("sh", reader, &folder("process"));
+    process.wait_for_output("waiting");
     assert!(process.ended().is_none() && process.resident_bytes() > 0);
     process.signal("TERM");
-    assert!(!process.wait(Duration::from_secs(5)).success());
+    assert!(!process.wait(HANG_LIMIT).success());
 }
 
 /// A [`folder`] with what an archive of `tests/data` holds.

@@ -4,8 +4,13 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long a reply may take. Forwarding, a transfer and a retry inside fit many times over.
-const REPLY_LIMIT: Duration = Duration::from_secs(20);
+use super::{HANG_LIMIT, until};
+
+/// How long a reply may take. Shorter than [`HANG_LIMIT`], so that a test can try again.
+const REPLY_LIMIT: Duration = Duration::from_mins(1);
+
+/// The errors after which a client should try again.
+const RETRYABLE: [&str; 3] = ["CLUSTERDOWN", "UNKNOWN", "LOADING"];
 
 /// Commands that are sent before any of their replies is read. Both fit into what sockets hold.
 const LOT: usize = 500;
@@ -53,7 +58,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn try_connect(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
+        let stream = TcpStream::connect_timeout(&address, REPLY_LIMIT)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(REPLY_LIMIT))?;
         stream.set_write_timeout(Some(REPLY_LIMIT))?;
@@ -76,6 +81,15 @@ impl Client {
         self.try_call(args).unwrap_or_else(|error| {
             let name = args.first().map(|name| String::from_utf8_lossy(name.as_ref()));
             panic!("no reply to {name:?}: {error}")
+        })
+    }
+
+    /// As [`Self::call`], but repeats an idempotent command until its slot is served.
+    #[track_caller]
+    pub(crate) fn call_retrying<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Reply {
+        until(HANG_LIMIT, "the command is served", || match self.call(args) {
+            Reply::Error(text) if RETRYABLE.iter().any(|code| text.starts_with(code)) => Err(text),
+            reply => Ok(reply),
         })
     }
 

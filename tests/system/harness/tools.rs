@@ -7,21 +7,20 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use super::process::folder;
-use super::{Client, Process, Reply, ports, until};
-use std::time::Duration;
+use super::{Client, HANG_LIMIT, Process, Reply, ports, until};
 
 /// Path of a script in `tests/system/helpers`.
 pub(crate) fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("system/helpers").join(name)
 }
 
-/// The Python that has redis-py; `tests/run` makes a virtual environment for it.
+/// The Python that has redis-py; `tests/setup` makes a virtual environment for it.
 #[track_caller]
 pub(crate) fn python() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent");
     let path = env::var_os("PICCOLO_PYTHON")
         .map_or_else(|| root.join("target/python/bin/python3"), PathBuf::from);
-    assert!(path.exists(), "{} is missing: `tests/run tools` makes it", path.display());
+    assert!(path.exists(), "{} is missing: `tests/setup` makes it", path.display());
     path
 }
 
@@ -30,13 +29,13 @@ pub(crate) fn client_program(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/clients").join(name)
 }
 
-/// Where node finds ioredis and node-redis; `tests/run` installs them.
+/// Where node finds ioredis and node-redis; `tests/setup` installs them.
 #[track_caller]
 pub(crate) fn node_modules() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent");
     let path = env::var_os("PICCOLO_NODE_MODULES")
         .map_or_else(|| root.join("target/node/node_modules"), PathBuf::from);
-    assert!(path.exists(), "{} is missing: `tests/run tools` makes it", path.display());
+    assert!(path.exists(), "{} is missing: `tests/setup` makes it", path.display());
     path
 }
 
@@ -55,31 +54,38 @@ pub(crate) fn feed(command: &mut Command, input: &Path) -> Output {
     out.unwrap_or_else(|error| panic!("run {command:?}: {error}"))
 }
 
-/// A `redis-server` that keeps nothing: the reference for what clients and servers say.
+/// A `redis-server` that saves only on request: the reference for what clients and servers say.
 #[derive(Debug)]
 pub(crate) struct RedisServer {
     pub(crate) address: SocketAddr,
+    pub(crate) client: Client,
+    /// Its working directory.
+    pub(crate) folder: PathBuf,
     _process: Process,
 }
 
 impl RedisServer {
+    /// Starts it with more `flags`, which are separated by spaces.
     #[track_caller]
-    pub(crate) fn start() -> Self {
-        let address = SocketAddr::from(([127, 0, 0, 1], ports::free()));
+    pub(crate) fn start(flags: &str) -> Self {
+        let (address, folder) =
+            (SocketAddr::from(([127, 0, 0, 1], ports::free())), folder("redis"));
         let mut command = Command::new("redis-server");
-        command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1"]);
-        command.args(["--save", "", "--appendonly", "no"]);
-        let process = Process::start("redis-server", command, &folder("redis-server"));
-        until(Duration::from_secs(20), "redis-server answers", || {
+        command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
+        command.args(["--enable-debug-command", "yes"]).args(flags.split_whitespace());
+        command.current_dir(&folder);
+        let process = Process::start("redis-server", command, &folder);
+        let client = until(HANG_LIMIT, "redis-server answers", || {
             Client::try_connect(address).map_err(|error| error.to_string())
         });
-        Self { address, _process: process }
+        Self { address, client, folder, _process: process }
     }
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn our_client_speaks_with_redis_server() {
-    let server = RedisServer::start();
+    let server = RedisServer::start("");
     let mut client = Client::connect(server.address);
     assert_eq!(client.call(&["SET", "k", "v\r\nw"]), Reply::ok());
     assert_eq!(client.call(&["GET", "k"]), Reply::bulk(b"v\r\nw"));
@@ -89,5 +95,5 @@ fn our_client_speaks_with_redis_server() {
     let values = Reply::Array(vec![Reply::bulk(b"1"), Reply::Null]);
     assert_eq!(client.call(&["MGET", "n", "none"]), values);
     assert_eq!(client.call(&["QUIT"]), Reply::ok());
-    assert!(client.closes_within(Duration::from_secs(5)));
+    assert!(client.closes_within(HANG_LIMIT));
 }

@@ -3,6 +3,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// How long a test waits for anything. This only guards against a hang: it is no claim about speed.
+pub(crate) const HANG_LIMIT: Duration = Duration::from_mins(3);
+
 /// Time between two looks at a condition of another process.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
@@ -15,6 +18,17 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 pub(crate) fn until<T>(
     limit: Duration,
     what: &str,
+    condition: impl FnMut() -> Result<T, String>,
+) -> T {
+    until_every(LOOK_EVERY, limit, what, condition)
+}
+
+/// As [`until`], for a condition that is expensive to check.
+#[track_caller]
+pub(crate) fn until_every<T>(
+    interval: Duration,
+    limit: Duration,
+    what: &str,
     mut condition: impl FnMut() -> Result<T, String>,
 ) -> T {
     let watch = Stopwatch::start();
@@ -24,7 +38,7 @@ pub(crate) fn until<T>(
             Err(reason) if watch.passed() > limit => {
                 panic!("waited {limit:?} until {what}, in vain: {reason}")
             }
-            Err(_) => pause(),
+            Err(_) => pause(interval),
         }
     }
 }
@@ -32,11 +46,7 @@ pub(crate) fn until<T>(
 /// Lets time pass in which something must not happen, or trouble lasts: there is no condition to
 /// wait for.
 pub(crate) fn pass(time: Duration) {
-    let watch = Stopwatch::start();
-    until(time * 2, "the time is over", || match time.checked_sub(watch.passed()) {
-        None => Ok(()),
-        Some(rest) => Err(format!("{rest:?} are left")),
-    });
+    pause(time);
 }
 
 /// Measures time from its start.
@@ -55,14 +65,14 @@ impl Stopwatch {
 }
 
 #[expect(clippy::disallowed_methods, reason = "another process cannot be waited for otherwise")]
-fn pause() {
-    thread::sleep(LOOK_EVERY);
+fn pause(time: Duration) {
+    thread::sleep(time);
 }
 
 #[test]
 fn waiting_ends_with_the_condition() {
     let mut looks = 0;
-    let found = until(Duration::from_secs(5), "the third look", || {
+    let found = until(HANG_LIMIT, "the third look", || {
         looks += 1;
         if looks == 3 { Ok(looks) } else { Err(format!("look {looks}")) }
     });

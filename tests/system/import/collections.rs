@@ -3,8 +3,9 @@
 use super::*;
 
 #[test]
+#[ignore = "needs redis-server"]
 fn collections_arrive_in_each_encoding_and_a_second_run_doubles_nothing() {
-    let (mut redis, node) = (Redis::start("--list-compress-depth 1"), node(&[]));
+    let (mut redis, node) = (RedisServer::start("--list-compress-depth 1"), node(&[]));
     redis.tell("DEBUG QUICKLIST-PACKED-THRESHOLD 100000");
     let numbers = |bits| (0..bits).flat_map(|bit| [1_i64 << bit, -1 << bit]);
     let numbers = |bits| numbers(bits).map(|number| number.to_string().into_bytes()).collect();
@@ -36,8 +37,9 @@ fn collections_arrive_in_each_encoding_and_a_second_run_doubles_nothing() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn nothing_stays_of_a_collection_with_an_element_that_is_too_long() {
-    let (mut redis, node) = (Redis::start(""), node(&["--value-bytes-max", "1m"]));
+    let (mut redis, node) = (RedisServer::start(""), node(&["--value-bytes-max", "1m"]));
     fill(&mut redis, 0, &(1..2000).rev().map(value).collect::<Vec<_>>());
     for source in [redis.save(), redis.url()] {
         says(&mut import(&source, &node), 1, "4 keys too long");
@@ -46,16 +48,17 @@ fn nothing_stays_of_a_collection_with_an_element_that_is_too_long() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_list_goes_on_where_it_was_unless_the_target_has_lost_its_beginning() {
     for is_lost in [false, true] {
-        let (mut redis, node) = (Redis::start(""), node(&["--max-memory", "8m"]));
+        let (mut redis, node) = (RedisServer::start(""), node(&["--max-memory", "8m"]));
         (0..240).for_each(|at| redis.tell(&format!("RPUSH list {at:050000}")));
         let (mut import, mut ours) = (waiting_import(&redis, &node), node.connect());
         if is_lost {
             assert_eq!(ours.call(&["DEL", "list"]), Reply::Integer(1));
         }
         assert_eq!(ours.call(&["CONFIG", "SET", "maxmemory", "1gb"]), Reply::ok());
-        assert_eq!(import.wait(LIMIT).success(), !is_lost, "{}", import.printed());
+        assert_eq!(import.wait(HANG_LIMIT).success(), !is_lost, "{}", import.printed());
         if is_lost {
             assert!(import.printed().contains("half written") && size(&node) == 0);
         } else {
@@ -77,7 +80,7 @@ fn fields_that_have_ended_stay_away_and_those_that_will_are_told_of() {
 }
 
 /// Makes a collection of each kind out of `strings`, which end if `number` is odd.
-fn fill(redis: &mut Redis, number: usize, strings: &[Vec<u8>]) -> [String; 4] {
+fn fill(redis: &mut RedisServer, number: usize, strings: &[Vec<u8>]) -> [String; 4] {
     let keys = ["hash", "list", "set", "zset"].map(|kind| format!("{kind}{number}"));
     let [hash, list, set, zset] = keys.each_ref().map(String::as_bytes);
     let scores = ["0.1", "-inf", "inf", "7", "-1.7976931348623157e308", "5e-324"].iter().cycle();

@@ -1,0 +1,70 @@
+//! The programs under test: named by environment variables, or built like this test executable.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+use super::process::run_well;
+
+/// The server.
+#[track_caller]
+pub(crate) fn piccolo() -> PathBuf {
+    named("PICCOLO_BIN").unwrap_or_else(|| built("piccolo"))
+}
+
+/// The load generator.
+#[track_caller]
+pub(crate) fn loadgen() -> PathBuf {
+    named("PICCOLO_LOADGEN").unwrap_or_else(|| built("loadgen"))
+}
+
+/// The REST gateway.
+#[track_caller]
+pub(crate) fn cerializer() -> PathBuf {
+    named("PICCOLO_CERIALIZER").unwrap_or_else(|| built("cerializer"))
+}
+
+/// The example of the native client.
+#[track_caller]
+pub(crate) fn tour() -> PathBuf {
+    named("PICCOLO_TOUR").unwrap_or_else(|| built("examples/tour"))
+}
+
+/// The program of `tests/compat/rust-clients`.
+#[track_caller]
+pub(crate) fn rust_clients() -> PathBuf {
+    static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    let package = "piccolo-rust-clients";
+    named("PICCOLO_RUST_CLIENTS")
+        .unwrap_or_else(|| BUILT.get_or_init(|| build(&["--package", package])).join(package))
+}
+
+#[track_caller]
+fn named(variable: &str) -> Option<PathBuf> {
+    let path = PathBuf::from(env::var_os(variable)?);
+    assert!(path.is_file(), "{variable} names {}, which is not a file", path.display());
+    Some(path)
+}
+
+/// `cargo test --test system` does not build the programs of other packages, so they may be stale.
+fn built(name: &str) -> PathBuf {
+    static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    // Selecting a test enables the dev-dependencies' features, so that `cargo test` and this
+    // command share every artifact.
+    BUILT.get_or_init(|| build(&["--bins", "--example", "tour", "--test", "system"])).join(name)
+}
+
+/// Builds with the profile and the target directory of this executable. Returns the profile's
+/// directory.
+fn build(selection: &[&str]) -> PathBuf {
+    let executable = env::current_exe().expect("the path of the test executable");
+    let directory = executable.ancestors().nth(2).expect("TARGET/PROFILE/deps/EXECUTABLE");
+    let profile = directory.file_name().filter(|name| *name != "debug").unwrap_or("test".as_ref());
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| env!("CARGO").into()));
+    cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
+    cargo.args(["build", "--profile"]).arg(profile).args(selection);
+    cargo.arg("--target-dir").arg(directory.parent().expect("the target directory"));
+    run_well(&mut cargo);
+    directory.to_path_buf()
+}
