@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
+mod background;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -9,15 +11,15 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use background::{Background, UNTIL_INTERRUPTED};
 use serde_json::Value;
 
 type Store = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
 /// Serves `/v1/kv/{key}` until the test ends.
-fn serve() -> SocketAddr {
+fn serve(store: Store) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let store = Store::default();
     thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let store = Arc::clone(&store);
@@ -81,7 +83,7 @@ fn json(words: &[&str]) -> Value {
 
 #[test]
 fn keys_are_put_and_got_over_connections_that_stay() {
-    let url = format!("http://{}", serve());
+    let url = format!("http://{}", serve(Store::default()));
     let load = ["load", &url, "--keys", "500", "-c", "4", "--value-size", "1..9000"];
     assert_eq!(json(&load)["operations"], 500);
     for (pipeline, ttl) in [("1", "0"), ("8", "60")] {
@@ -109,10 +111,15 @@ fn a_target_that_accepts_and_never_answers_ends_a_run_with_one() {
 
 #[test]
 fn verify_finds_nothing_in_an_honest_gateway() {
-    let url = format!("http://{}", serve());
-    let report = json(&["verify", &url, "--duration", "1s", "--keys", "100", "-c", "4"]);
+    let store = Store::default();
+    let url = format!("http://{}", serve(Arc::clone(&store)));
+    let mut verify =
+        Background::start(&["verify", &url, UNTIL_INTERRUPTED, "--keys", "100", "-c", "4"]);
+    verify.run_until(|| store.lock().unwrap().len() == 100);
+    let (out, report) = verify.interrupt();
+    assert!(out.status.success(), "{out:?}");
     for count in ["lost", "stale", "corrupt", "errors", "unknown"] {
         assert_eq!(report[count], 0, "{report}");
     }
-    assert!(report["acknowledged"].as_u64().unwrap() > 0);
+    assert!(report["acknowledged"].as_u64().unwrap() >= 100, "{report}");
 }

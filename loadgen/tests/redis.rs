@@ -1,13 +1,26 @@
-//! The program against a real `redis-server` (Debian package `redis-server`).
+//! The program against a real `redis-server` (Debian package `redis-server`). The tests that
+//! start one run with `--ignored`.
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
+
+mod background;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use background::{Background, UNTIL_INTERRUPTED};
 use serde_json::Value;
+
+const READY: &str = "Ready to accept";
+
+/// On a busy machine a timed run can end before it reaches the state under test. The run is then
+/// repeated with the next duration; the last one only guards against a hang.
+const DURATIONS: [&str; 4] = ["500ms", "2s", "8s", "32s"];
+
+/// Blocks every client at its next write, until `CLIENT UNPAUSE`.
+const PAUSE_WRITES: &str = "CLIENT PAUSE 600000 WRITE";
 
 /// A server on a free port of loopback that keeps nothing on disk and ends with its test.
 struct Server {
@@ -25,9 +38,11 @@ impl Server {
         let mut process = command.spawn().expect("redis-server is installed");
         // It says so when it listens; from then on nobody needs to read.
         let said = BufReader::new(process.stdout.take().unwrap()).lines();
-        let ready = said.map_while(Result::ok).find(|line| line.contains("Ready to accept"));
-        assert!(ready.is_some(), "redis-server did not start");
-        Self { process, port }
+        let is_last = |line: &String| line.contains(READY) || line.contains("already in use");
+        let last = said.map_while(Result::ok).find(is_last).expect("redis-server starts");
+        let server = Self { process, port };
+        // Another process may have taken the port since it was free.
+        if last.contains(READY) { server } else { Self::start(more) }
     }
 
     fn url(&self) -> String {
@@ -41,11 +56,18 @@ impl Server {
     /// Sends one inline command; what comes back until the server closes.
     fn call(&self, command: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        stream.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
         stream.write_all(format!("{command}\r\nQUIT\r\n").as_bytes()).unwrap();
         let mut reply = String::new();
         stream.read_to_string(&mut reply).unwrap();
         reply
+    }
+
+    /// How often the server has executed a command.
+    fn calls(&self, command: &str) -> u64 {
+        let stats = self.call("INFO commandstats");
+        let rest = stats.split_once(&format!("cmdstat_{command}:calls="));
+        rest.map_or(0, |(_, rest)| rest.split(',').next().unwrap().parse().unwrap())
     }
 }
 
@@ -74,6 +96,14 @@ fn code(out: &Output) -> i32 {
     out.status.code().unwrap()
 }
 
+/// Interrupts a `verify` that must find nothing; its report.
+#[track_caller]
+fn verified(verify: Background) -> Value {
+    let (out, report) = verify.interrupt();
+    assert_eq!(code(&out), 0, "{out:?}");
+    report
+}
+
 /// Runs it well, and reads its JSON.
 #[track_caller]
 fn json(words: &[&str]) -> Value {
@@ -83,6 +113,7 @@ fn json(words: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn load_writes_every_key_once_and_run_finds_them_all() {
     let server = Server::start(&[]);
     let keys = ["--keys", "1003", "--key-size", "20", "-c", "5"];
@@ -99,6 +130,7 @@ fn load_writes_every_key_once_and_run_finds_them_all() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn every_operation_and_the_cpu_of_the_server_are_told() {
     let server = Server::start(&[]);
     let ratio = ["--ratio", "get=2,set=2,incr=1,del=1", "--ttl", "100"];
@@ -119,27 +151,39 @@ fn every_operation_and_the_cpu_of_the_server_are_told() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn open_loop_sends_at_its_rate_and_counts_from_the_schedule() {
     let server = Server::start(&[]);
-    let words = ["run", &server.url(), "--rate", "2000", "--duration", "1s", "-t", "2"];
-    let report = json(&[&words[..], &["--warmup", "100ms"]].concat());
+    let words = ["run", &server.url(), "--rate", "2000", "-t", "2", "--warmup", "100ms"];
+    let (out, report) = Background::start(&[&words[..], &["-n", "2000"]].concat()).wait();
     assert_eq!((&report["model"], &report["operations"]), (&"open".into(), &2000.into()));
+    assert!(report["seconds"].as_f64().unwrap() > 0.999, "sent ahead of the schedule: {report}");
     for row in report["by_operation"].as_array().unwrap() {
         let mean = |name: &str| row[name]["mean"].as_f64().unwrap();
         assert!(mean("latency_us") >= mean("service_us"), "{row}");
     }
+    // Whether the rate is kept depends on the machine; the exit code must agree with the report.
+    let fell_behind = report["reasons"].to_string().contains("requests a second were answered");
+    assert_eq!(code(&out), if fell_behind { 3 } else { 0 }, "{out:?}");
+
+    // Each send on the schedule of a timed run is either answered or reported as unsent.
+    let (_, report) = Background::start(&[&words[..], &["--duration", "1s"]].concat()).wait();
+    let unsent = report["errors"]["unsent"].as_u64().unwrap();
+    assert_eq!(report["operations"].as_u64().unwrap() + unsent, 2000, "{report}");
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_server_that_stops_is_seen_in_the_latency_of_an_open_loop() {
     let server = Server::start(&["--enable-debug-command", "yes"]);
-    let mut run = Command::new(env!("CARGO_BIN_EXE_loadgen"));
-    run.args(["run", &server.url(), "--rate", "1000", "--duration", "3s", "--format", "json"]);
-    let run = run.stdout(Stdio::piped()).spawn().unwrap();
-    // The connections are there: the run has begun. Then the server sleeps for a second.
-    until(|| server.call("INFO clients").contains("connected_clients:51"));
+    assert!(server.call(PAUSE_WRITES).starts_with("+OK"));
+    let words = ["run", &server.url(), "--ratio", "set=1", "--rate", "1000", "-n", "3000"];
+    let mut run = Background::start(&words);
+    // The schedule has begun, and nothing is answered for at least its first second.
+    run.run_until(|| !server.call("INFO clients").contains("blocked_clients:0"));
     server.call("DEBUG SLEEP 1");
-    let report: Value = serde_json::from_slice(&run.wait_with_output().unwrap().stdout).unwrap();
+    server.call("CLIENT UNPAUSE");
+    let (_, report) = run.wait();
     let row = &report["by_operation"][0];
     let at = |name: &str, part: &str| row[name][part].as_u64().unwrap();
     // A third of the sends fell into the second; a closed loop would show 50 slow ones.
@@ -149,6 +193,7 @@ fn a_server_that_stops_is_seen_in_the_latency_of_an_open_loop() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn passwords_are_given_and_wrong_ones_are_told() {
     let server = Server::start(&["--requirepass", "secret"]);
     let run = ["run", &server.url(), "--requests", "100", "--password"];
@@ -179,6 +224,7 @@ fn cluster() -> [Server; 2] {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_cluster_is_asked_where_each_key_lies_and_moves_are_followed() {
     let [a, b] = cluster();
     let url = a.url().replace("resp", "resp+cluster");
@@ -186,65 +232,70 @@ fn a_cluster_is_asked_where_each_key_lies_and_moves_are_followed() {
     let keys = |node: &Server| node.call("DBSIZE")[1..].split('\r').next().unwrap().to_owned();
     let count = |node| keys(node).parse::<u64>().unwrap();
     assert!(count(&a) > 500 && count(&a) + count(&b) == 2000);
-    let words = ["verify", &url, "--duration", "1s", "-c", "4", "--keys", "100"];
-    let report = json(&words);
+    let mut verify =
+        Background::start(&["verify", &url, UNTIL_INTERRUPTED, "-c", "4", "--keys", "100"]);
+    verify.run_until(|| count(&a) + count(&b) == 2100);
+    let report = verified(verify);
     let clean = (&report["errors"], &report["moved"], &report["cut"]);
     assert_eq!(clean, (&0.into(), &0.into(), &0.into()), "{report}");
 
     for node in [&a, &b] {
         node.call("FLUSHALL");
+        assert!(node.call(PAUSE_WRITES).starts_with("+OK"));
     }
-    let mut run = Command::new(env!("CARGO_BIN_EXE_loadgen"));
-    run.args(["run", &url, "--ratio", "get=1", "--duration", "3s", "-c", "4", "--format", "json"]);
-    let run = run.stdout(Stdio::piped()).spawn().unwrap();
-    // Both have the connections of the four clients, our own, and no other.
-    let all_in = |node: &&Server| node.call("INFO clients").contains("connected_clients:5");
-    until(|| [&a, &b].iter().all(all_in));
+    // The run has its slot map and is held at its first writes while the slots move.
+    let mut run = Background::start(&["run", &url, "--ratio", "set=1", "-n", "5000", "-c", "4"]);
+    let is_blocking = |node: &&Server| !node.call("INFO clients").contains("blocked_clients:0");
+    run.run_until(|| [&a, &b].iter().any(is_blocking));
     let id = b.call("CLUSTER MYID").lines().nth(1).unwrap().to_owned();
-    for slot in 0..400 {
-        let move_to_b = format!("CLUSTER SETSLOT {slot} NODE {id}");
-        assert!(b.call(&move_to_b).starts_with("+OK") && a.call(&move_to_b).starts_with("+OK"));
+    let moves: Vec<_> = (0..400).map(|slot| format!("CLUSTER SETSLOT {slot} NODE {id}")).collect();
+    for node in [&b, &a] {
+        assert_eq!(node.call(&moves.join("\r\n")), "+OK\r\n".repeat(moves.len() + 1));
     }
-    let report: Value = serde_json::from_slice(&run.wait_with_output().unwrap().stdout).unwrap();
+    for node in [&b, &a] {
+        node.call("CLIENT UNPAUSE");
+    }
+    let (_, report) = run.wait();
     assert!(report["moved"].as_u64().unwrap() > 0, "{report}");
     assert_eq!(report["errors"]["total"], 0, "{report}");
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn verify_finds_nothing_in_an_honest_server() {
     let server = Server::start(&[]);
-    let words = ["verify", &server.url(), &server.url(), "--duration", "1s", "--keys", "50"];
-    let report = json(&[&words[..], &["-c", "6", "-P", "4", "-t", "2"]].concat());
+    let words = ["verify", &server.url(), &server.url(), UNTIL_INTERRUPTED, "--keys", "50"];
+    let mut verify = Background::start(&[&words[..], &["-c", "6", "-P", "4", "-t", "2"]].concat());
+    verify.run_until(|| server.calls("set") > 5000);
+    let report = verified(verify);
     for count in ["lost", "stale", "corrupt", "errors", "unknown", "unread"] {
         assert_eq!(report[count], 0, "{report}");
     }
-    assert!(report["acknowledged"].as_u64().unwrap() > 100, "{report}");
+    assert!(report["acknowledged"].as_u64().unwrap() > 5000, "{report}");
     assert!(report["read_back"].as_u64().unwrap() >= 50, "{report}");
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn verify_finds_a_key_that_was_deleted_or_rolled_back_or_spoilt() {
     for (plant, found) in [("DEL {key}", "lost"), ("back", "lost"), ("SET {key} x", "corrupt")] {
         let server = Server::start(&[]);
-        let mut verify = Command::new(env!("CARGO_BIN_EXE_loadgen"));
-        verify.args(["verify", &server.url(), "--duration", "5s", "--format", "json"]);
         // Hundreds of keys: what is planted in each stands until its writer comes by again.
-        verify.args(["--keys", "500", "-c", "4", "-P", "4"]);
-        let verify = verify.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        until(|| server.call("DBSIZE").starts_with(":500\r\n"));
+        let words = ["verify", &server.url(), UNTIL_INTERRUPTED, "--keys", "500"];
+        let mut verify = Background::start(&[&words[..], &["-c", "4", "-P", "4"]].concat());
+        verify.run_until(|| server.call("DBSIZE").starts_with(":500\r\n"));
         let keys = server.call("KEYS verify:*");
         let keys: Vec<&str> =
             keys.lines().filter(|line| line.starts_with("verify:")).take(50).collect();
         let old: Vec<String> = keys.iter().map(|key| value(&server, key)).collect();
         // Old values are no longer the last ones once every key has had more writes.
         let newer = |(key, old): (&&str, &String)| number(&value(&server, key)) > number(old) + 1;
-        until(|| plant != "back" || keys.iter().zip(&old).all(newer));
+        verify.run_until(|| plant != "back" || keys.iter().zip(&old).all(newer));
         for (key, old) in keys.iter().zip(&old) {
             let back = format!("SET {key} {old}");
             server.call(&if plant == "back" { back } else { plant.replace("{key}", key) });
         }
-        let out = verify.wait_with_output().unwrap();
-        let report: Value = serde_json::from_slice(&out.stdout).unwrap();
+        let (out, report) = verify.interrupt();
         assert_eq!(code(&out), 4, "{plant}: {report}");
         assert!(report[found].as_u64().unwrap() > 0, "{plant}: {report}");
         assert!(!report["faults"].as_array().unwrap().is_empty());
@@ -262,22 +313,26 @@ fn number(value: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn verify_goes_on_elsewhere_when_connections_are_cut() {
     let server = Server::start(&[]);
-    let mut verify = Command::new(env!("CARGO_BIN_EXE_loadgen"));
-    verify.args(["verify", &server.url(), &server.url(), "--duration", "2s", "--format", "json"]);
-    let verify = verify.args(["-c", "5"]).stdout(Stdio::piped()).spawn().unwrap();
-    until(|| server.call("INFO clients").contains("connected_clients:6"));
+    let mut verify =
+        Background::start(&["verify", &server.url(), &server.url(), UNTIL_INTERRUPTED, "-c", "5"]);
+    let all_at_work = || {
+        let clients = server.call("CLIENT LIST");
+        clients.matches(" cmd=get ").count() + clients.matches(" cmd=set ").count() == 5
+    };
+    verify.run_until(|| all_at_work() && server.calls("set") > 100);
     server.call("CLIENT KILL TYPE normal SKIPME yes");
-    let out = verify.wait_with_output().unwrap();
-    let report: Value = serde_json::from_slice(&out.stdout).unwrap();
-    assert_eq!(code(&out), 0, "{report}");
+    verify.run_until(all_at_work);
+    let report = verified(verify);
     let ended = report["cut"].as_u64().unwrap() + report["closed"].as_u64().unwrap();
     assert!(ended >= 5, "{report}");
     assert!(report["unknown"].as_u64().unwrap() <= 5 && report["errors"] == 0, "{report}");
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn compare_prints_medians_and_ratios() {
     let server = Server::start(&[]);
     let (one, two) = (format!("one={}", server.url()), format!("two={}", server.url()));
@@ -298,6 +353,7 @@ fn compare_prints_medians_and_ratios() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn what_hands_are_used_to_works() {
     let server = Server::start(&["--requirepass", "secret"]);
     for line in [
@@ -313,15 +369,19 @@ fn what_hands_are_used_to_works() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_run_whose_load_was_not_carried_is_invalid_and_ends_with_three() {
     let server = Server::start(&["--maxmemory", "1"]);
     for (line, why) in [
-        ("run URL --ratio get=1 --rate 900m --duration 300ms", "lower --rate"),
+        ("run URL --ratio get=1 --rate 900m --duration TIME", "lower --rate"),
         ("run URL --ratio get=1 --rate 900m -n 2000", "lower --rate"),
         ("run URL -n 500", "OOM"),
         ("compare --target a=URL -n 500 --repeat 1", "OOM"),
     ] {
-        let out = loadgen(&line.replace("URL", &server.url()).split(' ').collect::<Vec<_>>());
+        let line = line.replace("URL", &server.url());
+        let run = |time| loadgen(&line.replace("TIME", time).split(' ').collect::<Vec<_>>());
+        // Exit code 1: the time was over before the first answer.
+        let out = DURATIONS.into_iter().map(run).find(|out| code(out) != 1).expect(&line);
         let told = String::from_utf8_lossy(&out.stderr);
         assert!(
             code(&out) == 3 && told.contains("INVALID") && told.contains(why),
@@ -359,6 +419,11 @@ fn a_target_that_is_not_there_ends_with_one() {
         assert_eq!(code(&out), 1, "{kind}: {told}");
         assert!(told.contains("running there?") && told.lines().count() == 1, "{kind}: {told}");
     }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_target_that_is_no_cluster_ends_with_one() {
     let server = Server::start(&[]);
     let out = loadgen(&["run", &server.url().replace("resp", "resp+cluster")]);
     let told = String::from_utf8_lossy(&out.stderr);
@@ -374,15 +439,18 @@ fn completions_name_the_commands() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_target_that_dies_is_no_success() {
-    let mut server = Server::start(&[]);
-    let url = server.url();
-    let out = std::thread::scope(|scope| {
-        let run = scope.spawn(|| loadgen(&["run", &url, "--duration", "2s", "-c", "3"]));
-        until(|| server.call("INFO clients").contains("connected_clients:4"));
+    let killed_during = |duration| {
+        let mut server = Server::start(&[]);
+        let mut run = Background::start(&["run", &server.url(), "--duration", duration, "-c", "3"]);
+        // More requests than connections: loadgen has read an answer.
+        run.run_until(|| server.calls("get") > 3);
         server.process.kill().unwrap();
-        run.join().unwrap()
-    });
+        let (out, report) = run.wait();
+        (report["errors"]["disconnects"] != 0).then_some(out)
+    };
+    let out = DURATIONS.into_iter().find_map(killed_during).expect("a run sees the server die");
     let told = String::from_utf8_lossy(&out.stderr);
     assert_eq!(code(&out), 1, "{told}");
     assert!(told.contains("errors, the first: 127.0.0.1:"), "{told}");

@@ -203,6 +203,8 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
     use crate::clock::MILLISECOND;
+    use crate::mix::Op;
+    use crate::protocol::Answer;
 
     /// How long a run waits here for any answer.
     const LIMIT: u64 = 100 * MILLISECOND;
@@ -226,35 +228,86 @@ mod tests {
         format!("resp://{address}")
     }
 
-    fn report(target: &str, more: &str) -> Report {
+    fn plan(target: &str, more: &str) -> Plan {
         let words = format!("loadgen run {target} -c 1 --ratio set=1 --keys 100 {more}");
         let cli = Cli::try_parse_from(words.split_whitespace()).unwrap();
         let Command::Run(flags) = cli.command else { panic!("{words}") };
-        let plan = Plan { answer_limit: LIMIT, ..flags.load.plan(&flags.aim.target(), Vec::new()) };
-        run(&plan, &mut |_| ()).unwrap()
+        flags.load.plan(&flags.aim.target(), Vec::new())
+    }
+
+    fn report(target: &str, more: &str, answer_limit: u64) -> Report {
+        run(&Plan { answer_limit, ..plan(target, more) }, &mut |_| ()).unwrap()
+    }
+
+    /// On a busy machine a timer can expire before a run reaches the state under test. The run is
+    /// then repeated with that timer scaled up; the last scale only guards against a hang.
+    #[track_caller]
+    fn scaled_until(reached: fn(&Report) -> bool, run: impl Fn(u64) -> Report) -> (u64, Report) {
+        let mut runs = [1, 4, 16, 64].into_iter().map(|scale| (scale, run(scale)));
+        runs.find(|(_, report)| reached(report)).expect("no run reached the state under test")
     }
 
     #[test]
     fn a_stall_in_the_middle_of_a_run_by_the_clock_is_measured() {
-        let report = report(&slow(), "--duration 1s");
-        assert!(report.operations >= 3, "{report:?}");
+        let (_, report) = scaled_until(
+            |report| report.operations >= 3,
+            |scale| report(&slow(), &format!("--duration {scale}s"), LIMIT),
+        );
         assert_eq!(report.errors.total, report.errors.unanswered, "{report:?}");
+        assert!(report.by_operation[0].latency_us.max > 2 * LIMIT / 1000, "{report:?}");
     }
 
     #[test]
     fn a_run_by_count_that_gets_no_answers_any_more_tells_the_rest() {
-        let report = report(&answering(3), "--requests 10");
+        let (scale, report) = scaled_until(
+            |report| report.operations >= 3,
+            |scale| report(&answering(3), "--requests 10", scale * LIMIT),
+        );
         assert_eq!((report.operations, report.errors.unanswered, report.errors.unsent), (3, 1, 6));
         // What got no answer is as old as the wait for it.
-        assert!(report.by_operation[0].latency_us.max >= LIMIT / 1000, "{report:?}");
-        assert!(report.seconds >= LIMIT as f64 / SECOND as f64, "{report:?}");
+        assert!(report.by_operation[0].latency_us.max >= scale * LIMIT / 1000, "{report:?}");
+        assert!(report.seconds >= (scale * LIMIT) as f64 / SECOND as f64, "{report:?}");
     }
 
     #[test]
     fn a_target_that_never_answers_ends_a_run_of_either_kind() {
-        for length in ["--requests 10", "--duration 100ms"] {
-            let report = report(&answering(0), length);
-            assert_eq!((report.operations, report.errors.unanswered), (0, 1), "{length}");
+        let by_count = report(&answering(0), "--requests 10", LIMIT);
+        let (_, by_time) = scaled_until(
+            |report| report.errors.total > 0,
+            |scale| report(&answering(0), &format!("--duration {}ms", 100 * scale), LIMIT),
+        );
+        for report in [by_count, by_time] {
+            assert_eq!((report.operations, report.errors.unanswered), (0, 1), "{report:?}");
+        }
+    }
+
+    #[test]
+    fn an_open_loop_is_invalid_only_if_its_rate_was_not_kept() {
+        let plan = plan("resp://unused:1", "--rate 100 --duration 1s");
+        let window = Window { start: 0, end: SECOND };
+        // Milliseconds at the last answer, sends that waited for room, sends never made.
+        for (millis, crowded, unsent, is_kept) in [
+            (1000, 0, 0, true),
+            (1100, 100, 0, true),
+            (1200, 100, 0, false),
+            // One stall is not a rate that is too high.
+            (3000, 50, 0, true),
+            (3000, 51, 0, false),
+            (1000, 0, 1, false),
+        ] {
+            let mut tally = Tally::new(window, true);
+            for due in (0..100 - unsent).map(|send| send * 10 * MILLISECOND) {
+                let flight = tally::Flight { due, sent: due, key: 0, op: Op::Set };
+                tally.note(&flight, Answer::Done, millis * MILLISECOND);
+            }
+            (tally.crowded, tally.unsent, tally.answering) = (crowded, unsent, 1);
+            let measured = Measured { tally, window, own_cpu: 0, server_cpu: 0, busiest: (0, 1) };
+            let report = Report::new(&plan, &measured);
+            match report.outcome(&plan) {
+                Ok(()) => assert!(is_kept && report.valid, "{report:?}"),
+                Err(LoadError::Invalid(_)) => assert!(!is_kept && !report.valid, "{report:?}"),
+                Err(other) => panic!("{other}: {report:?}"),
+            }
         }
     }
 

@@ -389,8 +389,8 @@ mod tests {
     use crate::protocol::Resp;
 
     /// A server that refuses so many reads and then knows no key; how it was found after a verify
-    /// that only reads back, of 5 keys by one client.
-    fn read_back(refusals: usize) -> Findings {
+    /// that only reads back, of 5 keys by one client, for at most `limit` nanoseconds.
+    fn read_back(refusals: usize, limit: u64) -> Findings {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let left = Arc::new(AtomicUsize::new(refusals));
@@ -425,21 +425,21 @@ mod tests {
             seed: 1,
             end: 0,
             stop: Arc::default(),
-            timeout: SECOND,
-            read_back: SECOND,
+            timeout: READ_BACK_LIMIT,
+            read_back: limit,
         };
         Worker::<Resp>::new(plan, 0).unwrap().run(&|_| ()).unwrap()
     }
 
     #[test]
     fn a_read_that_is_refused_at_the_end_is_tried_again() {
-        let findings = read_back(3);
+        let findings = read_back(3, READ_BACK_LIMIT);
         assert_eq!((findings.read_back, findings.unread, findings.errors), (5, 0, 3));
     }
 
     #[test]
     fn a_read_that_is_always_refused_is_unread() {
-        let findings = read_back(usize::MAX);
+        let findings = read_back(usize::MAX, SECOND);
         assert_eq!((findings.read_back, findings.unread), (0, 5));
     }
 }
