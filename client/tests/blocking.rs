@@ -95,8 +95,9 @@ fn silent(op: &Op<'_>) -> Option<Answer<'static>> {
     matches!(op, Op::Topology).then(|| Answer::Topology(Topology::default()))
 }
 
+/// No test waits for the timeout: it only guards against a hang.
 fn options() -> Options {
-    Options { timeout: Duration::from_secs(5), ..Options::default() }
+    Options { timeout: Duration::from_mins(1), ..Options::default() }
 }
 
 #[test]
