@@ -28,6 +28,7 @@ how: WRAP | sat | FAIL | SAT | FAIL | x
 operator: AND | or | XOR | NOT | x";
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_on_bits_give_the_replies_of_redis() {
     let (redis, grammar) = (Redis::start("bits"), Grammar::new(RULES));
     let (mut connection, mut node) = (redis.connect(), Node::start(UnixMillis(1 << 40)));

@@ -18,6 +18,7 @@ const STEPS_PER_SEED: usize = 250;
 const KEYS: &str = "{t}h {t}l {t}l2 {t}s {t}s2 {t}z {t}z2 {t}lex {t}a {t}b s3 z3 l3 to";
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_on_collections_give_the_replies_of_redis() {
     let (redis, grammar) = (Redis::start("collections"), Grammar::new(RULES));
     let mut connection = redis.connect();

@@ -1,6 +1,6 @@
 //! Random commands, executed here on one slot and by redis-server 7: every reply must be the
-//! same, in both versions of the protocol. Fails if there is no redis-server: the texts and odd
-//! cases of Redis are the contract, and nothing else can tell whether it is kept.
+//! same, in both versions of the protocol. The tests that start redis-server run with `--ignored`
+//! and fail without it: the texts and edge cases of Redis are the contract.
 
 mod bits;
 mod collections;
@@ -88,8 +88,8 @@ fn compare_all(seed: u64, commands: Vec<Words>, mut ask: impl FnMut(&Words) -> (
         history.extend([line.join(" "), " -> ".to_owned(), shown(&theirs), "\n".to_owned()]);
         assert!(
             same(&words, &ours, &theirs),
-            "{history}ours: {}\nreplay: PICCOLO_SEED={seed} cargo test -p piccolo-engine --test \
-             against_redis",
+            "{history}ours: {}\nreplay: PICCOLO_SEED={seed} cargo test --test against_redis -- \
+             --ignored",
             shown(&ours)
         );
     }
@@ -102,6 +102,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replies_are_those_of_redis() {
     let redis = Redis::start("replies");
     for seed in seeds() {
@@ -112,6 +113,7 @@ fn replies_are_those_of_redis() {
 
 /// Commands about connections and the node: every line of the script is said to both.
 #[test]
+#[ignore = "needs redis-server"]
 fn sessions_are_answered_like_by_redis() {
     let redis = Redis::start("sessions");
     let mut differing = Vec::new();
@@ -271,6 +273,7 @@ const SCRIPTS: &[&[&str]] = &[
 
 /// How Redis stores what SET writes.
 #[test]
+#[ignore = "needs redis-server"]
 fn encodings_are_those_of_redis() {
     let redis = Redis::start("encodings");
     let mut connection = redis.connect();
@@ -286,6 +289,7 @@ fn encodings_are_those_of_redis() {
 
 /// Every command of Redis is there, or the guide says that it is not.
 #[test]
+#[ignore = "needs redis-server"]
 fn the_guide_names_what_is_missing() {
     let redis = Redis::start("missing");
     let list = redis.connect().ask_line("COMMAND LIST");
@@ -307,6 +311,7 @@ const LEFT_OUT: [&str; 5] =
 /// are left out: they are about waiting, scripts, the slow log and replicas, which are not there or
 /// not so; and a tip that SCAN and RANDOMKEY got later.
 #[test]
+#[ignore = "needs redis-server"]
 fn command_info_is_that_of_redis() {
     let redis = Redis::start("info");
     let mut connection = redis.connect();

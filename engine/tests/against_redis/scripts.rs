@@ -90,6 +90,7 @@ fn play(name: &str, mut next: impl FnMut(&mut Random, bool) -> Words) {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_scripts_give_the_replies_of_redis() {
     let grammar = Grammar::new(GRAMMAR);
     play("scripts", |random, is_whole| {
@@ -101,6 +102,7 @@ fn random_scripts_give_the_replies_of_redis() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_in_several_databases_give_the_replies_of_redis() {
     const SPREAD: &str = "SELECT n|SELECT n|MOVE k n|MOVE c n|COPY k k DB n|COPY k k DB n REPLACE|\
         SET k n|SET c n|GET k|MGET k c|INCR k|EXPIREAT k 9999999999|EXPIRETIME k|DEL k c|MULTI|\

@@ -80,6 +80,7 @@ fn comparable(reply: &[u8], fields: &[&str]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_on_streams_give_the_replies_of_redis() {
     let (redis, grammar) = (Redis::start("streams"), Grammar::new(RULES));
     let mut connection = redis.connect();
