@@ -14,6 +14,9 @@ use crate::shard::Shared;
 
 const SHORT: Duration = Duration::from_millis(50);
 
+/// Only guards against a hang.
+const HANG_GUARD: Duration = Duration::from_mins(1);
+
 pub(super) fn ask(admin: &str, output: Output) -> AskFlags {
     AskFlags { admin: nodes::Nodes::at(admin), output }
 }
@@ -139,10 +142,15 @@ fn a_silent_node_is_not_waited_for_while_another_answers() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut nodes = nodes::Nodes::at(&silent.local_addr().unwrap().to_string());
     nodes.addresses.push(address);
-    let patience = Duration::from_secs(20);
-    let end = deadline::Deadline::after(patience);
-    http::get::<serde_json::Value>(&nodes, "/version", patience).unwrap();
-    assert!(end.left().is_some());
+    let silent = std::thread::spawn(move || {
+        let (mut stream, _) = silent.accept().unwrap();
+        // A second attempt is refused and cannot wait out the hour.
+        drop(silent);
+        stream.set_read_timeout(Some(HANG_GUARD)).unwrap();
+        stream.read_to_end(&mut Vec::new())
+    });
+    http::get::<serde_json::Value>(&nodes, "/version", Duration::from_hours(1)).unwrap();
+    silent.join().unwrap().expect("the client closes the connection to the silent node");
 }
 
 #[test]
@@ -173,7 +181,7 @@ fn a_stranger_is_no_node() {
 #[test]
 fn an_answer_without_end_is_cut_off() {
     let (address, thread) = stranger(vec![b'x'; 17 << 20]);
-    let error = http::exchange("GET", &address, "/", http::PATIENCE).unwrap_err();
+    let error = http::exchange("GET", &address, "/", HANG_GUARD).unwrap_err();
     assert!(error.to_string().contains("more than 16777216 bytes"), "{error}");
     thread.join().unwrap();
 }

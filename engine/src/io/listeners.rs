@@ -91,7 +91,8 @@ mod tests {
     fn hundreds_may_wait_to_be_taken_in() {
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        let come = || TcpStream::connect_timeout(&address, Duration::from_millis(500));
+        // Nothing accepts, so a connection beyond the backlog never opens, however long it waits.
+        let come = || TcpStream::connect_timeout(&address, Duration::from_secs(30));
         let waiting: Vec<_> = (0..400).map_while(|_| come().ok()).collect();
         assert_eq!(waiting.len(), 400);
     }

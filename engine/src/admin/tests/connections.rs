@@ -26,15 +26,21 @@ fn what_is_no_http_is_closed() {
 
 const SHORT: Duration = Duration::from_millis(50);
 
+/// Timeouts that outlast a test, so that only the one it shortens can close a connection.
+fn long_timeouts() -> Limits {
+    let hour = Duration::from_hours(1);
+    Limits { first_byte: hour, head: hour, idle: hour, ..Limits::default() }
+}
+
 #[test]
 fn a_connection_that_says_nothing_is_closed() {
-    let admin = Admin::start(Limits { first_byte: SHORT, ..Limits::default() });
+    let admin = Admin::start(Limits { first_byte: SHORT, ..long_timeouts() });
     assert_eq!(read_until_closed(&mut admin.connect()), "");
 }
 
 #[test]
 fn a_head_that_never_ends_is_cut_off() {
-    let admin = Admin::start(Limits { head: SHORT, ..Limits::default() });
+    let admin = Admin::start(Limits { head: SHORT, ..long_timeouts() });
     let mut stream = admin.connect();
     stream.set_read_timeout(Some(Duration::from_millis(5))).unwrap();
     stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n").unwrap();
@@ -54,7 +60,7 @@ fn a_head_that_never_ends_is_cut_off() {
 
 #[test]
 fn a_connection_that_falls_silent_is_closed() {
-    let admin = Admin::start(Limits { idle: SHORT, ..Limits::default() });
+    let admin = Admin::start(Limits { idle: SHORT, ..long_timeouts() });
     let mut stream = admin.connect();
     stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
     let text = read_until_closed(&mut stream);
@@ -63,7 +69,7 @@ fn a_connection_that_falls_silent_is_closed() {
 
 #[test]
 fn a_connection_is_kept_between_requests_for_longer_than_a_head_may_take() {
-    let admin = Admin::start(Limits { head: SHORT, ..Limits::default() });
+    let admin = Admin::start(Limits { head: SHORT, ..long_timeouts() });
     let mut stream = admin.connect();
     for _ in 0..2 {
         stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
@@ -91,7 +97,7 @@ fn who_has_said_everything_is_answered() {
 
 #[test]
 fn connections_are_limited() {
-    let admin = Admin::start(Limits { connections_max: 1, ..Limits::default() });
+    let admin = Admin::start(Limits { connections_max: 1, ..long_timeouts() });
     let mut first = admin.connect();
     first.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
     let mut answer = [0; 12];
