@@ -32,11 +32,15 @@ class Reader:
         server = subprocess.Popen(["sh", "-c", f"exec {line}"], cwd=self.folder)
         self.stack.enter_context(server)
         self.stack.callback(server.terminate)
-        self.awaits(ready)
+        self.awaits(ready, has_exited=lambda: server.poll() is not None)
+        assert server.poll() is None, f"{line} has exited with status {server.returncode}"
         return server
 
-    def awaits(self, line):
-        assert until(PATIENCE, lambda: run("sh", line, self.folder).returncode == 0), line
+    def awaits(self, line, has_exited=lambda: False):
+        def is_over():
+            return has_exited() or run("sh", line, self.folder).returncode == 0
+
+        assert until(PATIENCE, is_over), line
 
     def starts_three(self):
         self.starts("piccolo dev", ready="curl -f http://127.0.0.1:8080/readyz")
