@@ -1,52 +1,41 @@
-// The page of the admin door, as an operator uses it: in Chromium, on a live cluster.
+// The web page of the admin port, as an operator uses it: in Chromium, on a live cluster.
 //
 //   node page.js PICCOLO LOADGEN FOLDER PORT...    16 free ports; logs and pictures go to FOLDER
 //
 // The browser is $PICCOLO_CHROMIUM, or `chromium` on the PATH.
 
 const assert = require("node:assert/strict");
-const { execFileSync, spawn } = require("node:child_process");
+const { execFileSync } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
-const os = require("node:os");
-const path = require("node:path");
+const { setTimeout: pause } = require("node:timers/promises");
 const { chromium } = require("playwright-core");
+const { Cluster } = require("../harness/nodes.js");
 
 const [piccolo, loadgen, folder, ...ports] = process.argv.slice(2);
-const DOORS = ["client", "peer", "admin", "cluster-client"];
 const TOKEN = "a-token-of-the-page-case";
 const PATIENCE_MILLIS = 120_000;
 const QUIET = ["gpu", "quic", "background-networking", "component-update", "sync"];
 
-const port = (number, door) => ports[4 * (number - 1) + DOORS.indexOf(door)];
-const address = (number, door) => `127.0.0.1:${port(number, door)}`;
+const cluster = new Cluster(piccolo, folder, ports);
+const address = (number, listener) => cluster.address(number, listener);
 const url = (number) => `http://${address(number, "admin")}/`;
 const run = (program, ...words) => execFileSync(program, words, { encoding: "utf8" });
-const redis = (...words) => run("redis-cli", "-p", port(1, "client"), ...words).trim();
+const redis = (...words) => run("redis-cli", "-p", cluster.port(1, "client"), ...words).trim();
 const ask = (...words) =>
   JSON.parse(run(piccolo, ...words, "--admin", address(2, "admin"), "-o", "json"));
 
-const children = {};
-const data = fs.mkdtempSync(path.join(os.tmpdir(), "piccolo-"));
-process.on("exit", () => {
-  Object.values(children).forEach((child) => child.kill("SIGKILL"));
-  fs.rmSync(data, { recursive: true, maxRetries: 5 });
-});
+// Empty slots move at once; slots with keys take minutes, so a move is under way when it is paused.
+const PACE = ["--move-steps-per-second=0", "--move-bytes-per-second=128k"];
+const startNode = (number, ...flags) => cluster.startNode(number, ...PACE, ...flags);
 
-function start(name, program, words) {
-  const log = fs.openSync(`${folder}/${name}.log`, "w");
-  children[name] = spawn(path.resolve(program), words, { cwd: folder, stdio: ["ignore", log, log] });
-}
-
-function startNode(number, ...flags) {
-  const doors = DOORS.map((door) => `--${door}=${address(number, door)}`);
-  const entry = number === 1 ? "--create" : `--join=${address(1, "peer")}`;
-  // Empty slots move at once; a move with keys lasts long enough to be paused.
-  const pace = ["--move-steps-per-second=0", "--move-bytes-per-second=1m"];
-  const name = `node-${number}`;
-  const own = [`--name=${name}`, `--data-dir=${data}/${number}`, "--shards=1", "--pin=off"];
-  start(name, piccolo, ["serve", entry, ...own, ...doors, ...pace, ...flags]);
+async function until(what, condition) {
+  const deadline = Date.now() + PATIENCE_MILLIS;
+  while (!(await condition())) {
+    assert(Date.now() < deadline, `timed out waiting until ${what}`);
+    await pause(100);
+  }
 }
 
 const sees = (page, selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
@@ -61,7 +50,7 @@ async function asksForTheTokenOnceInEachTab(page) {
   fs.writeFileSync(`${folder}/token`, TOKEN);
   startNode(1, "--admin-token=token");
   [2, 3].forEach((number) => startNode(number));
-  run("curl", "-s", "--noproxy", "*", "--retry", "6", "--retry-connrefused", url(1));
+  await until("node-1 listens", () => fetch(url(1)).catch(() => false));
   assert((await (await page.goto(url(1))).body()).length < 100_000);
   await type(page, "Admin token", "wrong \u20ac");
   await sees(page, "#refusal", "not the node's token");
@@ -75,6 +64,18 @@ async function asksForTheTokenOnceInEachTab(page) {
   await tab.close();
 }
 
+// The rate depends on the machine, so the page is compared with the replies that it gets.
+async function showsTheSumOfTheRates(page) {
+  const sums = [];
+  await until("the page shows the sum of the rates of two busy nodes", async () => {
+    const { nodes } = await (await page.waitForResponse(`${url(1)}v1/cluster`)).json();
+    const rates = nodes.map(({ load }) => load?.commands_per_second).filter(Boolean);
+    if (rates.length >= 2) sums.push(rates.reduce((sum, rate) => sum + rate));
+    const shown = await page.locator("#totals dd").nth(1).textContent();
+    return sums.includes(Number(shown.replaceAll(",", "")));
+  });
+}
+
 async function showsThreeMembersAndTheirLoad(page) {
   await sees(page, "#members", /(alive\d\d\.\d%\d.*){3}/);
   await sees(page, "#verdict", /OK\s*All is well\.\s*$/);
@@ -82,9 +83,10 @@ async function showsThreeMembersAndTheirLoad(page) {
   run(loadgen, "load", address(1, "client"), "--keys=20k", "--value-size=4000", "-c4", "-P16");
   for (const number of [1, 2]) {
     const load = ["--keys=20k", "--ratio=get=1", `--rate=${100 * number}`, "--duration=10m", "-c4"];
-    start(`load-${number}`, loadgen, ["run", address(number, "client"), ...load]);
+    cluster.startProcess(`load-${number}`, loadgen, ["run", address(number, "client"), ...load]);
   }
-  await sees(page, "#totals", /3 of 3Operations\/s[23]\d\dWorst p99\d.*Keys20,000/);
+  await sees(page, "#totals", /3 of 3Operations\/s[1-9][\d,]*Worst p99\d.*Keys20,000/);
+  await showsTheSumOfTheRates(page);
   redis("-n", "16", "mset", "a", "1", "b", "2");
   await sees(page, "#databases", /0 to 1520,000-all162[\d.]+\s\w*Bnode-/);
   await sees(page, "#disk", /wellLog[\d.]+\sMiB/);
@@ -137,7 +139,7 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
 
 async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
   await press(page, "node-2");
-  children["node-3"].kill("SIGKILL");
+  cluster.killNode(3);
   await sees(page, "#members tr", /node-3.*dead/);
   await sees(page, "#verdict", /DEGRADED\s*node-3 is dead/);
   await sees(page, ":focus[aria-pressed=true]", "node-2");
@@ -146,23 +148,29 @@ async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
   await photograph(page, "middle", "light", 700);
   await photograph(page, "narrow", "light", 320);
   await press(page, "Remove node-3");
-  await press(page, "Remove");
+  // The node refuses as long as a slot has no quorum, which a slow failover prolongs.
+  await until("the removal is accepted", async () => {
+    const isRemoval = (answer) => answer.request().method() === "DELETE";
+    const [answer] = await Promise.all([page.waitForResponse(isRemoval), press(page, "Remove")]);
+    return answer.ok();
+  });
   await sees(page, "#events", "node-3 has left");
 }
 
 async function saysWhenItsOwnNodeIsGone(page) {
-  children["node-1"].kill("SIGKILL");
+  cluster.killNode(1);
   await sees(page, "#verdict", /UNKNOWN\s*This node does not answer/);
 }
 
 async function photograph(page, name, colorScheme, width) {
   await page.emulateMedia({ colorScheme });
   await page.setViewportSize({ width, height: 800 });
+  /* global document -- in functions that run in the page */
   await page.evaluate(() => document.activeElement.blur());
   await page.screenshot({ path: `${folder}/page-${name}.png`, fullPage: true });
   const tooWide = (boxes) =>
-    boxes.filter((box) => box.listWidth > box.clientWidth + 1).map((box) => box.innerText);
-  assert.deepEqual(await page.locator("html, .card, .scroll, td").evaluateAll(tooWide), []);
+    boxes.filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.innerText);
+  assert.deepEqual(await page.locator("html, .card, .list, td").evaluateAll(tooWide), []);
 }
 
 const STEPS = [
