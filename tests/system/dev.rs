@@ -454,6 +454,8 @@ impl Dev {
             let reply = call(&mut client, &["SET", &format!("key-{at}"), &at.to_string()]);
             assert_eq!(reply, Reply::ok(), "key-{at}");
         }
+        // Tests kill a node next, which must not coincide with the stall of another one.
+        until(HANG_LIMIT, "all slots are fully replicated", || self.admin(node).rebalanced());
     }
 
     #[track_caller]

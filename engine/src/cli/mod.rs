@@ -55,6 +55,9 @@ pub enum Command {
     /// Run a node: create a cluster, or join one
     Serve(Box<ServeFlags>),
     /// Run a cluster on this machine, to try things out
+    ///
+    /// While it runs, type `kill 2`, `restart 2` or `add` to see a failover or a join; `help` lists
+    /// all commands.
     Dev(dev::DevFlags),
     /// Say OK, DEGRADED or DOWN, and what to do first
     Status(status::StatusFlags),

@@ -29,12 +29,13 @@ pub(super) fn not_ready(address: SocketAddr) -> Option<String> {
     }
 }
 
-/// Whether this node has yet to hear that all nodes are ready and all slots fully replicated.
-pub(super) fn is_behind(admin: SocketAddr) -> bool {
+/// Whether this node has yet to hear that `nodes` nodes are ready and all slots fully replicated.
+pub(super) fn is_behind(admin: SocketAddr, nodes: usize) -> bool {
     get::<ClusterReply>(admin, "/v1/cluster").is_none_or(|cluster| {
         let has_room = cluster.nodes.len() >= cluster.copies as usize;
         let is_short = has_room && cluster.slots_short_of_copies > 0;
-        is_short || cluster.nodes.iter().any(|node| !node.ready)
+        // A suspect node is not listed.
+        is_short || cluster.nodes.iter().filter(|node| node.ready).count() < nodes
     })
 }
 

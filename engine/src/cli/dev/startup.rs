@@ -114,7 +114,7 @@ impl Startup<'_> {
         self.quiet = Deadline::after(SAY_EVERY);
         for (index, ports) in all.iter().enumerate() {
             // Otherwise `piccolo status` would contradict the greeting.
-            let is_behind = || index + 1 == all.len() && probe::is_behind(first.admin());
+            let is_behind = || index + 1 == all.len() && probe::is_behind(first.admin(), all.len());
             self.wait_for(&node::name(index), || {
                 probe::not_ready(ports.admin())
                     .or_else(|| is_behind().then(|| "replicas are being counted".to_owned()))
