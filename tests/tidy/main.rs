@@ -36,7 +36,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("piccolo-loadgen", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
     (
         "piccolo-tests",
-        &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-client", "piccolo-engine"],
+        &[
+            "piccolo-schema",
+            "piccolo-ring",
+            "piccolo-gossip",
+            "piccolo-script",
+            "piccolo-client",
+            "piccolo-engine",
+        ],
     ),
     ("piccolo-loom", &[]),
     ("piccolo-rust-clients", &[]),

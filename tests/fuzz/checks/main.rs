@@ -7,9 +7,12 @@ mod conversation;
 mod datagram;
 mod frame;
 mod log;
+mod lua;
 mod rdb;
 mod resp;
 mod saved;
+mod script_codecs;
+mod scripts;
 mod spoken;
 
 use piccolo_engine::store::collection::Kind;
@@ -98,6 +101,46 @@ fn gossip_stands_damage() {
         random.fill_bytes(&mut input);
         datagram::hear(&input);
     });
+}
+
+#[test]
+fn script_codecs_stand_damage() {
+    let seeds = include_str!("../seeds/script_codecs.txt");
+    damage_seeds("script_codecs_stand_damage", seeds, INPUTS / 10, script_codecs::hear);
+}
+
+#[test]
+fn scripts_stand_damage() {
+    let seeds = include_str!("../seeds/scripts.txt");
+    damage_seeds("scripts_stand_damage", seeds, INPUTS / 20, scripts::hear);
+}
+
+/// Gives `hear` each line of a seed file, which it must accept, and then damaged lines.
+fn damage_seeds(name: &str, lines: &str, inputs: u64, hear: fn(&[u8]) -> bool) {
+    let run = || {
+        let seeds: Vec<_> = lines.lines().map(unescaped).collect();
+        for seed in &seeds {
+            assert!(hear(seed), "refused: {}", seed.escape_ascii());
+        }
+        for_seeds(name, 0..inputs, |seed| {
+            hear(&damaged(seed, 0, &seeds));
+        });
+    };
+    let thread = std::thread::Builder::new().stack_size(piccolo_script::STACK_BYTES);
+    std::thread::scope(|scope| {
+        thread.spawn_scoped(scope, run).expect("a thread").join().expect("no failed check");
+    });
+}
+
+/// Replaces each `\xNN`, the only escape in seed files.
+fn unescaped(line: &str) -> Vec<u8> {
+    let mut pieces = line.split("\\x");
+    let mut bytes = Vec::from(pieces.next().unwrap_or_default());
+    for (digits, rest) in pieces.map(|piece| piece.split_at(2)) {
+        bytes.push(u8::from_str_radix(digits, 16).expect("two hexadecimal digits"));
+        bytes.extend(rest.bytes());
+    }
+    bytes
 }
 
 /// Any bytes that tell the reader what to do, then up to three messages, of which up to three bytes
