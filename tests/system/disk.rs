@@ -74,7 +74,9 @@ fn a_node_that_stops_has_everything_again_and_so_has_its_backup() {
         "DEL {t}1",
     ];
     for line in lines {
-        assert_eq!(client.call(&line.split(' ').collect::<Vec<_>>()).error(), None, "{line}");
+        // After 80 MB, writes are refused until a slow disk has caught up.
+        let reply = client.call_retrying(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(reply.error(), None, "{line}");
     }
     let before = contents(&mut client);
     assert_eq!(before.keys().collect::<Vec<_>>(), ["a", "long", "{c}d", "{t}2"]);

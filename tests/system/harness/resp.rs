@@ -10,7 +10,8 @@ use super::{HANG_LIMIT, until};
 const REPLY_LIMIT: Duration = Duration::from_mins(1);
 
 /// The errors after which a client should try again.
-const RETRYABLE: [&str; 3] = ["CLUSTERDOWN", "UNKNOWN", "LOADING"];
+const RETRYABLE: [&str; 4] =
+    ["CLUSTERDOWN", "UNKNOWN", "LOADING", "MISCONF the disk of a node has not answered"];
 
 /// Commands that are sent before any of their replies is read. Both fit into what sockets hold.
 const LOT: usize = 500;
