@@ -1,6 +1,6 @@
 //! A whole shard from bytes in to bytes out, without sockets: a million keys of 16 bytes with
 //! values of 100, and turns of one pipeline each. Criterion's figures are per command. What a
-//! client sees is this and the system's part, which `bench_redis.py` measures beside it.
+//! client sees is this and the system's part, which `tests/bench/redis.py` measures beside it.
 
 #[path = "../../../engine/benches/driven/mod.rs"]
 mod driven;

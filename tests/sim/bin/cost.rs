@@ -3,7 +3,7 @@
 //! `cost [--nodes 3] [--copies 3] [--pipeline 16] [--keys 1000000] [--seconds 3]`: settles a
 //! cluster in the simulator, then takes its shards out and lets clients of one node write and read,
 //! as fast as one thread goes through all shards in turn. Prints the processor time of all nodes
-//! together for each command. Profilers see nothing but the shards; `bench_cluster.py` has the
+//! together for each command. Profilers see nothing but the shards; `bench/cluster.py` has the
 //! system's part, too.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-# The cache of Rails on a full store: `with_rails.rb URL ROUNDS`, for tools/cache_libraries.py.
+# The cache of Rails on a full store: `with_rails.rb URL ROUNDS`, for compat/cache_libraries.py.
 
 require "active_support"
 require "active_support/cache"
