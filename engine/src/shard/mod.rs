@@ -33,6 +33,8 @@ mod stream;
 mod task;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
 mod turn;
 
 pub use crate::command::script::timer::ScriptTime;

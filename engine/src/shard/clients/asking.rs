@@ -47,7 +47,7 @@ impl Clients {
         let soon = matches!(to, Destination::Sibling(_)) && (!write || alone());
         let fence = self.requests.rounds.of(slot);
         let asked = Asked { slot, to, fence, bytes: ask.body.len(), soon, write };
-        let routes = slots.routes.changes();
+        let routes = slots.routes.destination_changes() + self.requests.rounds.ended;
         let Some(session) = self.connections.session(key) else { return true };
         if session.replies.overtakes(&asked, routes) {
             session.pause = Pause::UntilAnswered;
@@ -111,6 +111,10 @@ impl Clients {
         }
         if let Some(ways) = ways {
             ways.note(slot, order, (to, fence));
+            let ReplyTo { stream, ticket, .. } = asking.reply_to;
+            if let Some(session) = self.connections.session(stream) {
+                session.replies.note_resent(ticket, to);
+            }
         }
         if bytes > BODY_BYTES_MAX && matches!(to, Destination::Peer(..)) {
             return self.fail(&mut around.context, id, ClusterError::RequestTooLong(bytes));

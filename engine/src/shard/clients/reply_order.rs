@@ -43,8 +43,9 @@ pub(crate) struct ReplyOrder {
     bulk_slots: Vec<Slot>,
     /// Bytes that a reply not yet known is taken to have: the longest of late.
     reply_bytes: usize,
-    /// The state of routes when the first of them was asked: while it is the same, a command can
-    /// overtake another of its slot only if one of the two goes by a bulk link.
+    /// The count of changed destinations and ended rounds of bounces when the first of them was
+    /// asked: while it is the same, a command can overtake another of its slot only if one of the
+    /// two goes by a bulk link.
     pub(crate) routes_seen: u64,
 }
 
@@ -63,6 +64,8 @@ pub(crate) struct Pending {
     pub(crate) state: State,
     /// Where the command went, if it went somewhere as a whole.
     pub(crate) asked: Option<Asked>,
+    /// The command was parked, and then sent to another destination than `asked` names.
+    rerouted: bool,
     /// The client does not want to hear it.
     pub(crate) mute: bool,
     /// The number of its command and when that was taken in, if it is still to be counted.
@@ -163,7 +166,7 @@ impl ReplyOrder {
     pub(crate) fn push(&mut self, state: State, asked: Option<Asked>, mute: bool) -> u64 {
         self.asked_bytes += asked.map_or(0, |asked| asked.bytes);
         self.bulk_slots.extend(asked.filter(|asked| asked.to.is_bulk()).map(|asked| asked.slot));
-        self.pending.push_back(Pending { state, asked, mute, called: None });
+        self.pending.push_back(Pending { state, asked, rerouted: false, mute, called: None });
         self.first + self.pending.len() as u64 - 1
     }
 
@@ -176,6 +179,13 @@ impl ReplyOrder {
     pub(super) fn pending(&mut self, ticket: u64) -> Option<&mut Pending> {
         let index = ticket.checked_sub(self.first)?;
         self.pending.get_mut(usize::try_from(index).ok()?)
+    }
+
+    /// The command of a ticket was parked, and goes to `to` now.
+    pub(super) fn note_resent(&mut self, ticket: u64, to: Destination) {
+        if let Some(pending) = self.pending(ticket) {
+            pending.rerouted = pending.asked.is_some_and(|asked| asked.to != to);
+        }
     }
 
     /// Whether one command more may be sent out though `unsent` bytes wait for the client. Replies
@@ -327,8 +337,8 @@ impl ReplyOrder {
         self.pending.iter().any(|pending| {
             pending.is_unanswered()
                 && pending.asked.is_some_and(|before| {
-                    before.slot == asked.slot
-                        && (before.to != asked.to || before.fence != asked.fence)
+                    let went_elsewhere = before.to != asked.to || pending.rerouted;
+                    before.slot == asked.slot && (went_elsewhere || before.fence != asked.fence)
                 })
         })
     }

@@ -136,27 +136,32 @@ fn id_of(generation: u32, index: usize) -> u64 {
 
 /// Rounds of bounces seen, per slot.
 #[derive(Debug)]
-pub(super) struct Rounds(Vec<u32>);
+pub(super) struct Rounds {
+    current: Vec<u32>,
+    /// Rounds that have ended, in all slots together.
+    pub(super) ended: u64,
+}
 
 impl Default for Rounds {
     fn default() -> Self {
-        Self(vec![0; usize::from(Slot::COUNT)])
+        Self { current: vec![0; usize::from(Slot::COUNT)], ended: 0 }
     }
 }
 
 impl Rounds {
     #[inline]
     pub(super) fn of(&self, slot: Slot) -> u32 {
-        self.0[slot.index()]
+        self.current[slot.index()]
     }
 
     /// Ends the round in which a request was sent: those sent from now on carry the next number.
     /// The others of its round are not counted again, or they could pass for having seen a bounce
     /// that is still on its way.
     pub(super) fn end(&mut self, sent: &Head) {
-        let round = &mut self.0[sent.slot.index()];
+        let round = &mut self.current[sent.slot.index()];
         if *round == sent.fence {
             *round = round.wrapping_add(1);
+            self.ended += 1;
         }
     }
 }

@@ -62,7 +62,7 @@ impl Slots {
     /// again, and whether it lacks a leader.
     pub(super) fn look_at(&mut self, around: &mut Around, place: usize) {
         let slot = self.slot_at(place);
-        self.routes.here.set(slot, self.seats[place].takes());
+        self.routes.set_here(slot, self.seats[place].takes());
         let group = self.seats[place].group.as_ref();
         let leads = group.is_some_and(|group| group.is_leader());
         let counted = around.context.counters.tally.leads().contains(slot);

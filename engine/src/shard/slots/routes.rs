@@ -17,14 +17,16 @@ pub(crate) struct Routes {
     digests: [u64; ROUTE_RANGES],
     changes: u64,
     /// Slots whose work is executed in this shard, or waits here, whatever the routes say.
-    pub(crate) here: SlotSet,
+    here: SlotSet,
+    /// How often a slot has entered or left `here`.
+    here_changes: u64,
 }
 
 impl Routes {
     pub(crate) fn new() -> Self {
         let nobody = |slot| Route { slot, era: Era(0), term: Term(0), leader: NodeId::NONE };
         let (table, digests) = (Slot::all().map(nobody).collect(), [0; ROUTE_RANGES]);
-        Self { table, digests, changes: 0, here: SlotSet::default() }
+        Self { table, digests, changes: 0, here: SlotSet::default(), here_changes: 0 }
     }
 
     #[inline]
@@ -52,6 +54,27 @@ impl Routes {
     /// Counts every change: equal counts mean equal routes.
     pub(crate) fn changes(&self) -> u64 {
         self.changes
+    }
+
+    /// Whether work for `slot` is executed or held in this shard, whatever its route says.
+    #[inline]
+    pub(super) fn is_here(&self, slot: Slot) -> bool {
+        self.here.contains(slot)
+    }
+
+    #[inline]
+    pub(super) fn set_here(&mut self, slot: Slot, is_here: bool) {
+        if self.here.contains(slot) != is_here {
+            self.here.set(slot, is_here);
+            self.here_changes += 1;
+        }
+    }
+
+    /// Equal counts mean equal destinations. An election changes a destination before it changes
+    /// a route: a candidate holds work itself.
+    #[inline]
+    pub(crate) fn destination_changes(&self) -> u64 {
+        self.changes + self.here_changes
     }
 
     pub(crate) fn digests(&self) -> &[u64; ROUTE_RANGES] {

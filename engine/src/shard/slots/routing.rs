@@ -17,7 +17,7 @@ impl Slots {
         let shard = self.shard_of(slot);
         let route = self.routes.get(slot);
         // The replica itself is not looked at: most commands are not for it, and its memory is far.
-        if self.routes.here.contains(slot) {
+        if self.routes.is_here(slot) {
             return Destination::Here;
         }
         if !route.leader.is_some() {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::Version;
+use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 use super::acknowledgement::Gated;
@@ -56,6 +57,13 @@ struct Fence {
     source: Source,
     round: u32,
     raised: Moment,
+    /// By [`link_of`]: whether the link may still deliver requests sent behind a bounced one.
+    links: [bool; 2],
+}
+
+/// Which of a peer's two links carries this work: 0 for the ordinary link, 1 for the bulk link.
+fn link_of(work: &Work<'_>) -> usize {
+    usize::from(work.body.len() > ORDINARY_BYTES_MAX)
 }
 
 /// Work that waits.
@@ -139,27 +147,36 @@ impl Seat {
     }
 
     /// Whether a request has been overtaken by a bounce of its asker's: then it is bounced too.
-    /// One that has seen the bounce lifts the fence.
-    pub(super) fn fenced(&mut self, source: Source, fence: u32) -> bool {
+    /// One that has seen the bounce lifts the fence for its own link only, since it may have
+    /// overtaken older requests on the other link.
+    pub(super) fn fenced(&mut self, work: &Work<'_>) -> bool {
         let Some(moving) = &mut self.moving else { return false };
+        let source = work.head.source;
         let Some(at) = moving.fences.iter().position(|fence| fence.source == source) else {
             return false;
         };
-        let behind = fence < moving.fences[at].round;
-        if !behind {
+        let fence = &mut moving.fences[at];
+        if work.head.fence < fence.round {
+            return true;
+        }
+        fence.links[link_of(work)] = false;
+        if fence.links == [false; 2] {
             moving.fences.swap_remove(at);
         }
-        behind
+        false
     }
 
     /// Remembers that a request of this asker was bounced.
-    pub(super) fn raise_fence(&mut self, source: Source, fence: u32, now: Moment) {
+    pub(super) fn raise_fence(&mut self, work: &Work<'_>, now: Moment) {
         let fences = &mut self.moving().fences;
-        let round = fence.wrapping_add(1);
-        match fences.iter_mut().find(|fence| fence.source == source) {
-            Some(fence) => (fence.round, fence.raised) = (fence.round.max(round), now),
-            None => fences.push(Fence { source, round, raised: now }),
+        let (source, round) = (work.head.source, work.head.fence.wrapping_add(1));
+        let at = fences.iter().position(|known| known.source == source).unwrap_or(fences.len());
+        if at == fences.len() {
+            fences.push(Fence { source, round, raised: now, links: [false; 2] });
         }
+        let fence = &mut fences[at];
+        (fence.round, fence.raised) = (fence.round.max(round), now);
+        fence.links[link_of(work)] = true;
     }
 
     /// Whether work waits here already: what comes later must wait behind it.

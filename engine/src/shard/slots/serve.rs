@@ -30,7 +30,7 @@ impl Slots {
         }
         let place = self.place(work.head.slot);
         let seat = &mut self.seats[place];
-        if seat.fenced(work.head.source, work.head.fence) {
+        if seat.fenced(work) {
             return self.bounce(around, place, work, asker);
         }
         let free = !seat.has_held() && !self.allowance.is_used_up() && !self.feed.holds_back(work);
@@ -64,7 +64,7 @@ impl Slots {
 
     fn bounce(&mut self, around: &mut Around, place: usize, work: &Work<'_>, asker: Asker) {
         let seat = &mut self.seats[place];
-        seat.raise_fence(work.head.source, work.head.fence, around.context.now.moment);
+        seat.raise_fence(work, around.context.now.moment);
         let mut route = *self.routes.get(work.head.slot);
         if let Some(group) = &seat.group
             && (group.era(), group.term()) > (route.era, route.term)

@@ -1,0 +1,272 @@
+//! Three single-shard nodes whose links, turns, clock and slot migration a test controls.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use piccolo_ring::group::{ANY_RING, Effect, Group, Lane, Step, Support};
+use piccolo_schema::features::SPOKEN;
+use piccolo_schema::ids::{ClusterId, NodeId, Slot};
+use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::slot_message::Records;
+use piccolo_schema::time::Now;
+
+use crate::shard::testing::{alone, connect};
+use crate::shard::{Action, Control, Members, PeerView, Shard, StreamKey, task};
+
+/// The node that leads the slot at first.
+pub(super) const A: NodeId = NodeId(1);
+/// The slot's other voter. With two voters a leader needs no lease, and so no heartbeats.
+pub(super) const B: NodeId = NodeId(2);
+/// A node without a replica.
+pub(super) const C: NodeId = NodeId(3);
+const NODES: [NodeId; 3] = [A, B, C];
+
+/// The key whose slot the cluster replicates. Keys that begin with `{k}` share the slot.
+pub(super) const KEY: &str = "k";
+
+/// The time after which a shard retries parked requests.
+const RETRY: Duration = Duration::from_millis(5);
+
+/// One direction of the link that `client` opened to `server`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Pipe {
+    client: NodeId,
+    server: NodeId,
+    lane: Lane,
+    carries_replies: bool,
+}
+
+/// The pipe for the requests, routes and replication messages of `from`.
+pub(super) fn requests(from: NodeId, to: NodeId) -> Pipe {
+    Pipe { client: from, server: to, lane: Lane::Ordinary, carries_replies: false }
+}
+
+/// The pipe for the replies and bounces of `from`.
+pub(super) fn replies(from: NodeId, to: NodeId) -> Pipe {
+    Pipe { client: to, server: from, lane: Lane::Ordinary, carries_replies: true }
+}
+
+impl Pipe {
+    /// The same direction of the bulk link.
+    pub(super) fn bulk(self) -> Self {
+        Self { lane: Lane::Bulk, ..self }
+    }
+}
+
+/// A connection of one node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Connection {
+    node: NodeId,
+    stream: StreamKey,
+}
+
+/// The bytes in flight on a pipe: one packet for each turn of the sender.
+struct Wire {
+    pipe: Pipe,
+    sender: Connection,
+    receiver: Connection,
+    packets: VecDeque<Vec<u8>>,
+}
+
+pub(super) struct Cluster {
+    shards: [Shard; 3],
+    wires: Vec<Wire>,
+    paused: Vec<Pipe>,
+    now: Now,
+}
+
+fn address(node: NodeId) -> SocketAddr {
+    ([127, 0, 0, 1], node.0 as u16).into()
+}
+
+pub(super) fn slot() -> Slot {
+    slot_of(KEY.as_bytes())
+}
+
+impl Cluster {
+    /// `A` leads the slot of [`KEY`] and `B` follows. No other slot exists.
+    pub(super) fn new() -> Self {
+        Self::with_paused(&[])
+    }
+
+    /// As [`Self::new`], but the links of these pipes have not finished their handshakes.
+    pub(super) fn with_paused(pipes: &[Pipe]) -> Self {
+        let now = Now::default();
+        let shards = NODES.map(|node| alone(node, now));
+        let mut cluster = Self { shards, wires: Vec::new(), paused: pipes.to_vec(), now };
+        for node in NODES {
+            let others = NODES.into_iter().filter(|id| *id != node);
+            let peers = others.map(|id| PeerView { id, address: address(id) }).collect();
+            let members = Members { peers, features: SPOKEN, ..Members::default() };
+            cluster.shard(node).control(Control::Enter { cluster: ClusterId(7), create: false });
+            cluster.shard(node).control(Control::Members(Arc::new(members)));
+        }
+        for node in NODES {
+            cluster.connect_links(node);
+        }
+        cluster.create_slot(A, slot());
+        cluster.run();
+        cluster.step(A, Step::Learn(B));
+        cluster.act(A, |group, _, out| {
+            group.open_snapshot(B, 1, ANY_RING, out);
+            group.send_piece(B, Records::new(), None, out);
+        });
+        cluster.run();
+        cluster.step(A, Step::Promote(B));
+        assert!(cluster.group(A).config_committed() && cluster.group(B).has_vote());
+        cluster
+    }
+
+    /// Creates a slot with `node` as its only voter.
+    pub(super) fn create_slot(&mut self, node: NodeId, slot: Slot) {
+        let shard = self.shard(node);
+        shard.slots.begin(&mut shard.around, slot, None);
+    }
+
+    fn connect_links(&mut self, client: NodeId) {
+        while let Some(action) = self.shard(client).next_action() {
+            let Action::Connect { stream, address } = action else { panic!("{action:?}") };
+            let server = NodeId(address.port().into());
+            // A shard opens the ordinary link first.
+            let is_bulk = self.wires.iter().any(|wire| wire.pipe == requests(client, server));
+            let lane = if is_bulk { Lane::Bulk } else { Lane::Ordinary };
+            let near = Connection { node: client, stream };
+            let far = Connection { node: server, stream: self.shard(server).accept_link() };
+            for (carries_replies, sender, receiver) in [(false, near, far), (true, far, near)] {
+                let pipe = Pipe { client, server, lane, carries_replies };
+                self.wires.push(Wire { pipe, sender, receiver, packets: VecDeque::new() });
+            }
+        }
+    }
+
+    pub(super) fn shard(&mut self, node: NodeId) -> &mut Shard {
+        &mut self.shards[node.0 as usize - 1]
+    }
+
+    pub(super) fn group(&mut self, node: NodeId) -> &Group {
+        self.shard(node).slots.group(slot()).unwrap()
+    }
+
+    /// Calls the replica of `node`, and carries out its effects.
+    pub(super) fn act(
+        &mut self,
+        node: NodeId,
+        act: impl FnOnce(&mut Group, &dyn Support, &mut Vec<Effect>),
+    ) {
+        let shard = self.shard(node);
+        let place = shard.slots.place(slot());
+        shard.slots.with_group(&mut shard.around, place, act);
+    }
+
+    /// Takes a rebalancing step, and runs as far as the paused pipes allow.
+    pub(super) fn step(&mut self, leader: NodeId, step: Step) {
+        self.act(leader, |group, _, out| group.take_step(step, out));
+        self.run();
+    }
+
+    /// Completes a leader transfer.
+    pub(super) fn transfer(&mut self, from: NodeId, to: NodeId) {
+        self.step(from, Step::Transfer(to));
+        assert!(self.group(to).serves());
+    }
+
+    /// Starts an election with a pre-vote, and runs as far as the paused pipes allow.
+    pub(super) fn stand(&mut self, node: NodeId) {
+        self.act(node, |group, support, out| group.stand(support, out));
+        self.run();
+    }
+
+    /// Stops [`Self::run`] from delivering the packets of a pipe.
+    pub(super) fn pause(&mut self, pipe: Pipe) {
+        self.paused.push(pipe);
+    }
+
+    pub(super) fn resume(&mut self, pipe: Pipe) {
+        self.paused.retain(|paused| *paused != pipe);
+        self.run();
+    }
+
+    /// Delivers the oldest packet of a paused pipe. The receiver takes no turn yet.
+    pub(super) fn deliver_one(&mut self, pipe: Pipe) {
+        let wire = self.wires.iter_mut().find(|wire| wire.pipe == pipe).unwrap();
+        let (receiver, packet) = (wire.receiver, wire.packets.pop_front());
+        self.receive(receiver, &packet.expect("a packet is in flight"));
+    }
+
+    /// Delivers the oldest packet of a paused pipe, and runs.
+    pub(super) fn pass_one(&mut self, pipe: Pipe) {
+        self.deliver_one(pipe);
+        self.run();
+    }
+
+    /// Has all nodes take turns, until no packet can be delivered.
+    pub(super) fn run(&mut self) {
+        for _ in 0..100 {
+            self.shards.iter_mut().for_each(Shard::turn);
+            let mut arrivals = Vec::new();
+            for index in 0..self.wires.len() {
+                let packet = self.take_output(self.wires[index].sender);
+                let wire = &mut self.wires[index];
+                wire.packets.extend((!packet.is_empty()).then_some(packet));
+                if !self.paused.contains(&wire.pipe) {
+                    let receiver = wire.receiver;
+                    arrivals.extend(wire.packets.drain(..).map(|packet| (receiver, packet)));
+                }
+            }
+            if arrivals.is_empty() {
+                return;
+            }
+            for (receiver, packet) in arrivals {
+                self.receive(receiver, &packet);
+            }
+        }
+        panic!("the nodes keep sending");
+    }
+
+    /// Advances the clock until parked requests are retried, and runs.
+    pub(super) fn retry(&mut self) {
+        self.now.moment = self.now.moment + RETRY;
+        for shard in &mut self.shards {
+            shard.set_now(self.now);
+        }
+        self.run();
+    }
+
+    pub(super) fn client(&mut self, node: NodeId) -> Connection {
+        Connection { node, stream: connect(self.shard(node)) }
+    }
+
+    /// Hands bytes to a node, which takes no turn yet.
+    pub(super) fn receive(&mut self, connection: Connection, bytes: &[u8]) {
+        self.shard(connection.node).received(connection.stream, bytes);
+    }
+
+    /// Sends a command, and runs.
+    pub(super) fn send(&mut self, client: Connection, words: &[&str]) {
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        self.receive(client, &task::command(&words));
+        self.run();
+    }
+
+    /// Resumes all pipes and lets all retries happen. Returns what the client has received.
+    pub(super) fn finish(&mut self, client: Connection) -> Vec<u8> {
+        self.paused.clear();
+        self.run();
+        for _ in 0..4 {
+            self.retry();
+        }
+        self.take_output(client)
+    }
+
+    fn take_output(&mut self, Connection { node, stream }: Connection) -> Vec<u8> {
+        let (shard, mut bytes) = (self.shard(node), Vec::new());
+        while !shard.output(stream).is_empty() {
+            let length = shard.output(stream).len();
+            bytes.extend_from_slice(shard.output(stream));
+            shard.sent(stream, length);
+        }
+        bytes
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests that script several shards together.
+
+mod cluster;
+mod ordering;
