@@ -1,0 +1,59 @@
+"""The tests that can kill a mutant, as cargo commands in the incremental test profile."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Check:
+    """A build and a run. They are separate so that a compile error never counts as a kill."""
+
+    name: str
+    build: tuple[str, ...]
+    run: tuple[str, ...]
+    # Matches the first line of output that proves a failure. Its groups say what failed.
+    failure: str
+    # Matches the output of a run that passed and tested something.
+    success: str = r"test result: ok\. [1-9]"
+
+
+def unit(crate: str, test_filter: str) -> Check:
+    """The unit tests of a crate whose names contain `test_filter`."""
+    # Optimizing the engine for each mutant takes longer than running its tests.
+    unoptimized = ("--config", "profile.test.package.piccolo-engine.opt-level=0")
+    target = ("test", *unoptimized, "-p", f"piccolo-{crate}", "--lib")
+    return Check(
+        name=f"{crate} {test_filter}".strip(),
+        build=(*target, "--no-run"),
+        run=(*target, "--", test_filter),
+        failure=r"^---- (?:\S+::)?(\w+) stdout ----",
+    )
+
+
+def model(world: str = "") -> Check:
+    """The model checker of the slot group, on one world or on all."""
+    target = ("test", "-p", "piccolo-ring", "--test", "model")
+    return Check(
+        name=f"model {world}".strip(),
+        build=(*target, "--no-run"),
+        run=(*target, "--", "--nocapture", world),
+        failure=r"([a-z ]+: \w+ after \d+ states)|(panicked at \S+):",
+    )
+
+
+def simulator(seeds: int) -> Check:
+    """Whole clusters in the simulator."""
+    target = ("--profile", "test", "--features", "piccolo-tests/few-slots", "--bin", "sim")
+    return Check(
+        name=f"simulator, {seeds} seeds",
+        build=("build", *target),
+        run=("run", *target, "--", "slots", "--seeds", str(seeds)),
+        failure=r"(slots --seeds 1 --from \d+)",
+        success=r"wall time",
+    )
+
+
+def fallbacks(file: str) -> list[Check]:
+    """What runs, in this order, if a mutant of `file` survives the check that it names."""
+    if file.startswith("ring/"):
+        return [unit("ring", "group::"), model()]
+    return [unit("engine", ""), simulator(200)]
