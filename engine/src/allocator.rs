@@ -75,6 +75,11 @@ fn spares() -> MutexGuard<'static, Spares> {
 /// Whether a piece of memory keeps others from being used: few pieces are left around it, and new
 /// ones of its size go elsewhere.
 pub fn is_sparse(start: *const u8) -> bool {
+    // mimalloc knows no block of `malloc`. Moving them all lets valgrind check the move.
+    #[cfg(test)]
+    if memcheck::is_enabled() {
+        return true;
+    }
     // SAFETY: mimalloc looks the place up, and finds nothing if it is not its own. If another
     // thread takes memory there meanwhile, the answer may be wrong, which does no harm: whoever
     // asks moves an entry in vain, or not yet.
@@ -230,6 +235,59 @@ unsafe fn remap(start: *mut c_void, old: usize, new: usize) -> *mut u8 {
     let moved =
         unsafe { mremap(start, mapped_bytes(old), mapped_bytes(new), MremapFlags::MAYMOVE) };
     moved.map_or(ptr::null_mut(), <*mut c_void>::cast)
+}
+
+/// Valgrind cannot see mimalloc's blocks, so `tests/valgrind/run` switches unit tests to `malloc`.
+/// The switch is made at run time, which saves a second build of this crate.
+#[cfg(test)]
+pub(crate) mod memcheck {
+    use std::alloc::{GlobalAlloc, Layout, System};
+    use std::ffi::c_char;
+    use std::sync::LazyLock;
+
+    unsafe extern "C" {
+        /// Unlike `std::env::var_os`, it does not allocate.
+        fn getenv(name: *const c_char) -> *const c_char;
+    }
+
+    /// Whether `PICCOLO_MEMCHECK` was set at the first allocation of the process.
+    pub(crate) fn is_enabled() -> bool {
+        static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| {
+            // SAFETY: the name ends in a zero, and no test changes the environment.
+            !unsafe { getenv(c"PICCOLO_MEMCHECK".as_ptr()) }.is_null()
+        });
+        *IS_ENABLED
+    }
+
+    fn chosen() -> &'static dyn GlobalAlloc {
+        if is_enabled() { &System } else { &super::Allocator }
+    }
+
+    /// [`super::Allocator`], or `malloc` with exact sizes if [`is_enabled`].
+    pub(crate) struct TestAllocator;
+
+    // SAFETY: all calls of a process go to the same allocator, with their arguments unchanged.
+    unsafe impl GlobalAlloc for TestAllocator {
+        unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+            // SAFETY: same contract.
+            unsafe { chosen().alloc(layout) }
+        }
+
+        unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+            // SAFETY: same contract.
+            unsafe { chosen().alloc_zeroed(layout) }
+        }
+
+        unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
+            // SAFETY: same contract.
+            unsafe { chosen().dealloc(start, layout) }
+        }
+
+        unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+            // SAFETY: same contract.
+            unsafe { chosen().realloc(start, layout, bytes) }
+        }
+    }
 }
 
 #[cfg(test)]

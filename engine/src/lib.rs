@@ -29,7 +29,7 @@ mod slot_set;
 pub mod store;
 pub mod support;
 
-/// Tests have the memory that programs have.
+/// Unit tests use the allocator of the programs, except under valgrind.
 #[cfg(test)]
 #[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator;
+static ALLOCATOR: allocator::memcheck::TestAllocator = allocator::memcheck::TestAllocator;

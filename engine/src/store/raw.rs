@@ -425,6 +425,36 @@ mod tests {
         }
     }
 
+    /// Under valgrind every entry is moved.
+    #[test]
+    fn a_moved_entry_reads_as_before() {
+        for (meta, expires) in [(&b""[..], None), (b"text/plain", Some(UnixMillis(3)))] {
+            let new = || Handle::new(1, 2, b"key", content(b"value", meta, expires));
+            let (mut moved, original) = (new(), new());
+            assert!(
+                moved.move_from_sparse() == moved.bytes() || !allocator::memcheck::is_enabled()
+            );
+            assert_eq!((moved.entry(), moved.tag(), moved.rest()), (original.entry(), 1, 2));
+        }
+    }
+
+    /// `tests/valgrind/run` requires one error for each of 64 consecutive sizes, which shows that
+    /// valgrind sees the entries and that no size is rounded up.
+    #[test]
+    #[ignore = "needs valgrind: tests/valgrind/run"]
+    fn canary_writes_one_byte_past_an_entry() {
+        // `--include-ignored` must not corrupt the heap of the other tests.
+        if !allocator::memcheck::is_enabled() {
+            return;
+        }
+        for value_bytes in 0..64 {
+            let handle = Handle::new(1, 2, b"key", content(&[0; 64][..value_bytes], b"", None));
+            let end = handle.entry().value.as_ptr_range().end.addr();
+            // SAFETY: none, on purpose. The byte lies in valgrind's red zone.
+            unsafe { handle.start().with_addr(end).write_volatile(0) };
+        }
+    }
+
     #[test]
     fn a_small_entry_has_twelve_bytes_of_header() {
         let handle = Handle::new(1, 2, &[0; 16], content(&[1; 100], b"", None));
