@@ -72,8 +72,11 @@ fn the_fence_outlives_every_request() {
 fn another_node_does_not_lift_the_fence() {
     let (mut cluster, client) = first_of_two_bounced();
     let other = cluster.client(B);
-    cluster.send(other, &["INCR", "{k}other"]);
-    cluster.retry();
+    // If `A` bounced the first of these, its retry and the second would carry a later round.
+    for _ in 0..2 {
+        cluster.send(other, &["INCR", "{k}other"]);
+        cluster.retry();
+    }
     cluster.pass_one(requests(C, A));
     assert_replies(&mut cluster, client, &[":1", ":2"]);
 }
@@ -302,8 +305,9 @@ fn migrated_past_an_incr() -> (Cluster, Connection) {
 #[test]
 fn a_local_command_waits_for_a_forwarded_one() {
     let (mut cluster, client) = migrated_past_an_incr();
-    cluster.send(client, INCR);
-    assert_replies(&mut cluster, client, &[":1", ":2"]);
+    // The fast path replies at once, so a second INCR would read the same in either order.
+    cluster.send(client, &["INCRBY", KEY, "10"]);
+    assert_replies(&mut cluster, client, &[":1", ":11"]);
 }
 
 #[test]
