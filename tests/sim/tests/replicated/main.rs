@@ -7,6 +7,7 @@ mod collections;
 mod databases;
 mod disks;
 mod followers;
+mod timing;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -56,6 +57,7 @@ fn three_copies(seed: u64, nodes: usize, clients: usize) -> World {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn three_copies_of_each_slot_are_the_same() {
     for_seeds("three_copies_of_each_slot_are_the_same", SEEDS, |seed| {
         let mut world = three_copies(seed, 3 + (seed % 2) as usize, 5);
@@ -92,6 +94,7 @@ fn a_crash_loses_nothing_and_is_over_in_two_seconds() {
 /// Thousands of elections at once on links that carry a megabyte a second: nobody may say so much
 /// again and again that the answers drown. It takes 3 to 7 s, by the seed; it was over 30.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_crash_is_over_on_slow_links_too() {
     for_seeds("a_crash_is_over_on_slow_links_too", 0..1, |seed| {
         let mut world = three_copies(seed, 3, 5);
@@ -108,6 +111,7 @@ fn a_crash_is_over_on_slow_links_too() {
 }
 
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn copies_move_as_nodes_come_and_go_and_no_client_sees_an_error() {
     for_seeds("copies_move_as_nodes_come_and_go_and_no_client_sees_an_error", SEEDS, |seed| {
         let mut world = three_copies(seed, 3, 5);
@@ -158,6 +162,7 @@ fn come_back(world: &mut World, host: usize) {
 /// The last of three goes on with every slot once an operator gives the others up, those slots
 /// included that it led, in which nothing was left to say.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn who_is_given_up_after_a_lost_majority_leaves_no_slot_away() {
     let name = "who_is_given_up_after_a_lost_majority_leaves_no_slot_away";
     for_seeds(name, SEEDS, |seed| {
@@ -216,6 +221,7 @@ fn limit_moves(world: &mut World, bytes_per_second: u64) {
 /// At a byte a second the keys of a slot take minutes to a node that joins. What a crash takes
 /// copies of gets others as if there was no limit.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_limit_of_bytes_holds_up_moves_and_no_copies_that_are_lacking() {
     let name = "a_limit_of_bytes_holds_up_moves_and_no_copies_that_are_lacking";
     for_seeds(name, SEEDS, |seed| {
@@ -241,6 +247,7 @@ fn a_limit_of_bytes_holds_up_moves_and_no_copies_that_are_lacking() {
 /// Nothing moves to a node that joins while moves are paused, whoever asked for the pause and is
 /// gone since. What a crash takes copies of gets others all the same.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_pause_holds_up_moves_and_no_copies_that_are_lacking() {
     for_seeds("a_pause_holds_up_moves_and_no_copies_that_are_lacking", SEEDS, |seed| {
         let mut world = three_copies(seed, 4, 5);
@@ -267,6 +274,7 @@ fn a_pause_holds_up_moves_and_no_copies_that_are_lacking() {
 
 /// One node after the other, each once the one before says that it is ready.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn all_nodes_are_started_anew_and_nothing_is_lost() {
     for_seeds("all_nodes_are_started_anew_and_nothing_is_lost", SEEDS, |seed| {
         let mut world = three_copies(seed, 3, 5);
@@ -283,6 +291,7 @@ fn all_nodes_are_started_anew_and_nothing_is_lost() {
 /// moment or for long; and everything goes on afterwards. Clients of the one that is cut off may be
 /// told that it cannot serve them.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn who_is_cut_off_or_stands_still_serves_nothing_old() {
     for_seeds("who_is_cut_off_or_stands_still_serves_nothing_old", SEEDS, |seed| {
         let nodes = 3 + 2 * (seed % 2) as usize;
@@ -315,6 +324,7 @@ fn who_is_cut_off_or_stands_still_serves_nothing_old() {
 
 /// Nothing tells it of the pause, not even others: what the guide says of that is all that happens.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_machine_whose_clock_stood_still_believes_to_lead_for_less_than_a_second() {
     let name = "a_machine_whose_clock_stood_still_believes_to_lead_for_less_than_a_second";
     for_seeds(name, SEEDS, |seed| {
@@ -345,6 +355,7 @@ fn a_machine_whose_clock_stood_still_believes_to_lead_for_less_than_a_second() {
 /// Two of five have missed what the other three decided. When two of those three and one that has
 /// missed it are lost for good, the third goes on, though the other may come before it.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn whoever_holds_most_goes_on_when_the_majority_is_gone() {
     for_seeds("whoever_holds_most_goes_on_when_the_majority_is_gone", SEEDS, |seed| {
         let mut world = World::with_copies(seed, &[1; 5], 5);
@@ -383,6 +394,7 @@ fn whoever_holds_most_goes_on_when_the_majority_is_gone() {
 /// What only they had is gone, and everything goes on with what is left: once they are back, so
 /// that it is known that they hold nothing any more.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn two_of_three_that_crash_at_once_and_come_back_leave_no_slot_away() {
     let name = "two_of_three_that_crash_at_once_and_come_back_leave_no_slot_away";
     for_seeds(name, SEEDS, |seed| {
@@ -415,6 +427,7 @@ fn two_of_three_that_crash_at_once_and_come_back_leave_no_slot_away() {
 /// answered, and there is an order of all calls in which each answer is right. `tests/run` plays
 /// 150 of these with fewer slots, `--full` 10,000; here there are all.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn what_clients_do_to_keys_that_they_share_is_linearizable() {
     for_seeds("what_clients_do_to_keys_that_they_share_is_linearizable", 0..1, |seed| {
         slots::play(seed);
@@ -424,6 +437,7 @@ fn what_clients_do_to_keys_that_they_share_is_linearizable() {
 /// A supervisor starts it again before its support has lapsed. Its former life is known to be over
 /// then, and is no member any more; its slots are led by those who have copies.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_that_comes_back_at_once_gets_its_copies_again() {
     for_seeds("a_node_that_comes_back_at_once_gets_its_copies_again", SEEDS, |seed| {
         let mut world = three_copies(seed, 3, 4);
@@ -446,6 +460,7 @@ fn a_node_that_comes_back_at_once_gets_its_copies_again() {
 /// Others lead its slots, and it believes that it does: it finds its way back without a slot that
 /// stops for it.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_that_was_cut_off_for_a_minute_stops_no_slot_when_it_is_back() {
     let name = "a_node_that_was_cut_off_for_a_minute_stops_no_slot_when_it_is_back";
     for_seeds(name, SEEDS, |seed| {
