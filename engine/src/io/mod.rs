@@ -231,12 +231,12 @@ impl Crew<'_> {
         let (mut threads, (tell, told)) = (Vec::new(), mpsc::channel());
         for (index, (poll, end)) in (0..shards).zip(polls.into_iter().zip(ends)) {
             let (core, tell) = (cores.get(usize::from(index)).copied(), tell.clone());
-            let spawned =
-                std::thread::Builder::new().name(format!("shard-{index}")).spawn(move || {
-                    pin::pin(core);
-                    tell.send(gettid()).unwrap_or_default();
-                    Worker::new(OwnShard::new(all, index), poll, end, clock).run();
-                });
+            let thread = std::thread::Builder::new().name(format!("shard-{index}"));
+            let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
+                pin::pin(core);
+                tell.send(gettid()).unwrap_or_default();
+                Worker::new(OwnShard::new(all, index), poll, end, clock).run();
+            });
             threads.push(spawned.map_err(ServeError::System)?);
         }
         let pinning = Pinning::new(&config.pin, told.iter().take(shards.into()).collect());
