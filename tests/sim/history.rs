@@ -152,15 +152,14 @@ impl Register {
 }
 
 /// Whether a client may be told this when the node that it asked is gone, or the link to it: that
-/// the fate of its write is not known. With `few-slots` nearly every reply is a long one, which
-/// waits where it was made; the client may have gone on by then, so that what it read is not asked
-/// for again.
+/// the outcome of its write is unknown, or that its read is not retried because the retry might see
+/// a later write of the same client.
 pub fn is_owed_to_a_loss(error: &str) -> bool {
     let overtaken = "CLUSTERDOWN the node that was asked went away.";
     if error.contains("Wrote") {
         error.starts_with("UNKNOWN")
     } else {
-        cfg!(feature = "few-slots") && error.starts_with(overtaken)
+        error.starts_with(overtaken)
     }
 }
 

@@ -2,6 +2,7 @@
 //! again where it has moved, or where a node has fallen and that is safe.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_ring::group::Lane;
@@ -201,18 +202,17 @@ impl Clients {
         }
     }
 
-    /// A link is gone: reads asked on it are asked again, the fate of writes is unknown.
+    /// A link is gone: the outcome of its writes is unknown, and its reads are retried. A read fails
+    /// instead if its client sent a write on the slot behind it, which the retry might see.
     pub(crate) fn link_lost(&mut self, around: &mut Around, node: NodeId, lane: Lane) {
         let lost = Some(Destination::Peer(node, lane));
-        for id in self.requests.ids(|asking| asking.to == lost && !asking.write) {
-            if self.is_passed(id) {
-                self.lost(&mut around.context, id);
-            } else {
-                self.ask_again(around, id);
-            }
-        }
+        let last_reads = BTreeSet::from_iter(self.requests.last_reads_at(node));
         for id in self.requests.ids(|asking| asking.to == lost) {
-            self.lost(&mut around.context, id);
+            if last_reads.contains(&id) && !self.is_passed(id) {
+                self.ask_again(around, id);
+            } else {
+                self.lost(&mut around.context, id);
+            }
         }
     }
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use piccolo_ring::group::Step;
+use piccolo_ring::group::{Lane, Step};
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv::{self, Answer, GetKind, Hello, Item, Op, PREFACE, PROTOCOL, Request};
@@ -17,6 +17,7 @@ use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::{Moment, Now};
 
 use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests, slot};
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::Asker;
 use crate::shard::testing::{NOBODY, connect, leader, say, serve, work};
 use crate::shard::{LEADER_WAIT_MAX, task};
@@ -206,6 +207,22 @@ fn a_small_command_waits_for_a_large_one() {
     cluster.send(client, &["SET", KEY, &large()]);
     cluster.send(client, &["DEL", KEY]);
     assert_replies(&mut cluster, client, &["+OK", ":1"]);
+}
+
+#[test]
+fn a_read_is_not_retried_past_a_write() {
+    let mut cluster = Cluster::new();
+    let client = cluster.client(C);
+    cluster.pause(replies(A, C));
+    for command in [&["GET", KEY], INCR, &["GET", KEY]] {
+        cluster.send(client, command);
+    }
+    // `A` has executed all three, and `C` gets none of the replies in time.
+    let shard = cluster.shard(C);
+    shard.clients.link_lost(&mut shard.around, A, Lane::Ordinary);
+    cluster.retry();
+    let errors = [ClusterError::ReadLost, ClusterError::Unknown].map(|error| format!("-{error}"));
+    assert_replies(&mut cluster, client, &[&errors[0], &errors[1], "$1", "1"]);
 }
 
 #[test]
