@@ -18,13 +18,11 @@ class Check:
 
 def unit(crate: str, test_filter: str) -> Check:
     """The unit tests of a crate whose names contain `test_filter`."""
-    # Optimizing the engine for each mutant takes longer than running its tests.
-    unoptimized = ("--config", "profile.test.package.piccolo-engine.opt-level=0")
-    target = ("test", *unoptimized, "-p", f"piccolo-{crate}", "--lib")
+    target = ("test", "-p", f"piccolo-{crate}", "--lib")
     return Check(
         name=f"{crate} {test_filter}".strip(),
         build=(*target, "--no-run"),
-        run=(*target, "--", test_filter),
+        run=(*target, "--", "--include-ignored", "--skip", "canary", test_filter),
         failure=r"^---- (?:\S+::)?(\w+) stdout ----",
     )
 
@@ -42,7 +40,16 @@ def model(world: str = "") -> Check:
 
 def simulator(seeds: int) -> Check:
     """Whole clusters in the simulator."""
-    target = ("--profile", "test", "--features", "piccolo-tests/few-slots", "--bin", "sim")
+    optimized = ("--config", "profile.test.package.piccolo-engine.opt-level=1")
+    target = (
+        *optimized,
+        "--profile",
+        "test",
+        "--features",
+        "piccolo-sim/few-slots",
+        "--bin",
+        "sim",
+    )
     return Check(
         name=f"simulator, {seeds} seeds",
         build=("build", *target),

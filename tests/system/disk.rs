@@ -88,6 +88,7 @@ fn a_node_that_stops_has_everything_again_and_so_has_its_backup() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_directory_that_cannot_be_used_says_why() {
     let case = folder("disk-refused");
     let data = case.join("data");

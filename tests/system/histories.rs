@@ -9,10 +9,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
-use piccolo_tests::client::Op;
-use piccolo_tests::reply::Value;
-use piccolo_tests::sharing::Sharing;
-use piccolo_tests::timeline::Timeline;
+use piccolo_sim::client::Op;
+use piccolo_sim::reply::Value;
+use piccolo_sim::sharing::Sharing;
+use piccolo_sim::timeline::Timeline;
 
 use crate::harness::cluster::PASSWORD;
 use crate::harness::{Client, HANG_LIMIT, Reply, Stopwatch, until};

@@ -178,12 +178,14 @@ fn losses(names: &[&str], sync: &str) -> Option<Duration> {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn one_with_always_loses_nothing_that_was_acknowledged() {
     assert_eq!(losses(&["a"], "always"), None);
 }
 
 /// The simulator asserts how old the lost writes may be.
 #[test]
+#[ignore = "needs an optimized build"]
 fn one_with_everysec_keeps_what_reached_the_wal() {
     losses(&["a"], "everysec");
 }

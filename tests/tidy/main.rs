@@ -34,9 +34,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("piccolo-cerializer", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
     ("piccolo-loadgen", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
+    ("piccolo-sim", &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-engine"]),
     (
         "piccolo-tests",
         &[
+            "piccolo-sim",
             "piccolo-schema",
             "piccolo-ring",
             "piccolo-gossip",

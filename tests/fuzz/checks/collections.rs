@@ -11,7 +11,7 @@ use piccolo_engine::store::record::{Alter, Record};
 use piccolo_engine::store::{KeyHasher, Tables};
 use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::time::UnixMillis;
-use piccolo_tests::reply::{self, Value};
+use piccolo_sim::reply::{self, Value};
 
 /// Of each kind, in their order, a small collection and a large one.
 const KEYS: [[&str; 2]; 4] = [["h", "H"], ["l", "L"], ["s", "S"], ["z", "Z"]];

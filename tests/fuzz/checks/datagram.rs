@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use piccolo_gossip::{Action, Gossip, Keys, Start};
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::time::Moment;
-use piccolo_tests::membership::{address, scenarios};
+use piccolo_sim::membership::{address, scenarios};
 
 /// Members at most that a few datagrams can bring: those known, and one for each update that fits.
 const MEMBERS_MAX: usize = 2000;

@@ -18,7 +18,7 @@ mod spoken;
 use piccolo_engine::store::collection::Kind;
 use piccolo_engine::store::record::{Alter, Record};
 use piccolo_schema::ids::Version;
-use piccolo_tests::for_seeds;
+use piccolo_sim::for_seeds;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
 

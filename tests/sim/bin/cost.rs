@@ -13,8 +13,8 @@ use std::time::Duration;
 use clap::Parser;
 use piccolo_engine::shard::{Door, Shard, StreamKey};
 use piccolo_schema::time::Now;
-use piccolo_tests::network::End;
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::network::End;
+use piccolo_sim::world::{World, begin_all};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 use piccolo_gossip::Config;
-use piccolo_tests::membership::report::{self, Plan, Scenario};
-use piccolo_tests::membership::scenarios::Setting;
-use piccolo_tests::seeds::cores;
-use piccolo_tests::slots;
-use piccolo_tests::table::Row;
+use piccolo_sim::membership::report::{self, Plan, Scenario};
+use piccolo_sim::membership::scenarios::Setting;
+use piccolo_sim::seeds::cores;
+use piccolo_sim::slots;
+use piccolo_sim::table::Row;
 
 /// What the node itself uses; a simulated cluster allocates all the time.
 #[global_allocator]
@@ -164,7 +164,7 @@ fn name_seed_of_panics() {
         default(panic);
         let seed = std::thread::current().name().unwrap_or("?").to_owned();
         eprintln!(
-            "replay: cargo run --release -p piccolo-tests {FEATURES}--bin sim -- \
+            "replay: cargo run --release -p piccolo-sim {FEATURES}--bin sim -- \
              slots --seeds 1 --from {seed}"
         );
         std::process::exit(1);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use piccolo_gossip::RemoveError;
 use piccolo_ring::group::Support as _;
 use piccolo_schema::ids::Slot;
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::faults::Weather;
-use piccolo_tests::for_seeds;
-use piccolo_tests::history::is_owed_to_a_loss;
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::faults::Weather;
+use piccolo_sim::for_seeds;
+use piccolo_sim::history::is_owed_to_a_loss;
+use piccolo_sim::world::{World, begin_all};
 
 const SECOND: Duration = Duration::from_secs(1);
 

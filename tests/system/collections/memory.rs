@@ -1,7 +1,7 @@
 //! Collections under `--max-memory`.
 
 use piccolo_engine::store::collection::Kind;
-use piccolo_tests::model::Model;
+use piccolo_sim::model::Model;
 
 use super::models::{compare, say};
 use crate::evict::{CACHE, HELD_MAX, LIMIT, held};

@@ -1,7 +1,7 @@
 //! Models of collections, and what a client finds of them.
 
 use piccolo_engine::store::collection::Kind;
-use piccolo_tests::model::Model;
+use piccolo_sim::model::Model;
 
 use crate::harness::{Client, HANG_LIMIT, Reply, until};
 

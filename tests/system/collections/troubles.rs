@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 use piccolo_schema::key_slot::slot_of;
-use piccolo_tests::model::Model;
+use piccolo_sim::model::Model;
 
 use super::models::{compare, say, written};
 use crate::disk::SmallDisk;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use piccolo_gossip::Config;
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::scenarios::{self, Setting};
-use piccolo_tests::membership::{idle, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::scenarios::{self, Setting};
+use piccolo_sim::membership::{idle, seconds};
 
 /// Four times as many in the long set.
 const SEEDS: u64 = 32;

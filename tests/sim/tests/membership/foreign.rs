@@ -6,8 +6,8 @@ use piccolo_gossip::{Event, Fatal, Gossip, Start, State};
 use piccolo_schema::ids::ClusterId;
 use rand::RngExt;
 
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{WAITS, World, address, is_dispute, is_stop, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{WAITS, World, address, is_dispute, is_stop, seconds};
 
 /// The generation of a node that starts now; for half of the seeds its clock went back.
 fn clock(world: &World, seed: u64) -> u64 {

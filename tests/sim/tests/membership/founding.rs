@@ -4,8 +4,8 @@ use piccolo_gossip::{Event, Start};
 use piccolo_schema::ids::ClusterId;
 use rand::RngExt;
 
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{WAITS, World, address, is_stop, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{WAITS, World, address, is_stop, seconds};
 
 fn is_creation(event: &Event) -> bool {
     matches!(event, Event::Entered { created: true, .. })

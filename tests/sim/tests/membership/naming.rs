@@ -4,8 +4,8 @@ use piccolo_gossip::{Event, Fatal, Gossip, State};
 use piccolo_schema::ids::NodeId;
 use rand::RngExt;
 
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{WAITS, World, address, is_death, is_stop, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{WAITS, World, address, is_death, is_stop, seconds};
 
 /// A node killed and started again under its name and address is the only one of that name at
 /// once, long before its old life would have been held dead; nobody else dies of it.

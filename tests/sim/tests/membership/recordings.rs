@@ -3,8 +3,8 @@
 
 use piccolo_gossip::{Event, Start, State};
 use piccolo_schema::ids::ClusterId;
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{WAITS, World, address, is_death, is_stop, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{WAITS, World, address, is_death, is_stop, seconds};
 
 use super::sealed::found;
 

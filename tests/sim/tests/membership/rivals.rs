@@ -6,8 +6,8 @@ use piccolo_gossip::{Event, Fatal, Gossip, Start, State};
 use piccolo_schema::ids::ClusterId;
 use rand::RngExt;
 
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{WAITS, World, address, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{WAITS, World, address, seconds};
 
 use crate::strays::stopped;
 

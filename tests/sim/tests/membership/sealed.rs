@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use piccolo_gossip::{Event, Fatal, Keys, RemoveError, Start, State};
 use piccolo_schema::ids::ClusterId;
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{WAITS, World, address, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{WAITS, World, address, seconds};
 use rand::RngExt;
 
 fn keys(text: &str) -> Keys {
@@ -65,7 +65,7 @@ fn keys_rotate_in_a_running_cluster() {
             }
         }
         world.run(seconds(10));
-        assert_eq!(world.count(piccolo_tests::membership::is_death), 0);
+        assert_eq!(world.count(piccolo_sim::membership::is_death), 0);
         assert!(world.run_until(seconds(5), World::agrees));
     });
 }

@@ -8,8 +8,8 @@ use piccolo_gossip::{Event, Fatal, Start, State};
 use piccolo_schema::ids::ClusterId;
 use rand::RngExt;
 
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{WAITS, World, address, is_dispute, is_stop, seconds};
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{WAITS, World, address, is_dispute, is_stop, seconds};
 
 const OTHER: ClusterId = ClusterId(5);
 

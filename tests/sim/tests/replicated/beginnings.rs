@@ -4,11 +4,11 @@
 use piccolo_engine::disk::SyncPolicy;
 use piccolo_engine::node::Keeps;
 use piccolo_engine::shard::MoveBudget;
-use piccolo_tests::client::Op;
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::for_seeds;
-use piccolo_tests::reply::command;
-use piccolo_tests::world::World;
+use piccolo_sim::client::Op;
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::reply::command;
+use piccolo_sim::world::World;
 
 use crate::{SECOND, SEEDS, no_errors, snapshots};
 

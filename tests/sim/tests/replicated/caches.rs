@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
-use piccolo_tests::client::Op;
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::for_seeds;
-use piccolo_tests::reply::command;
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::client::Op;
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::reply::command;
+use piccolo_sim::world::{World, begin_all};
 
 const SECOND: Duration = Duration::from_secs(1);
 

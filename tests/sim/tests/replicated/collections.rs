@@ -7,12 +7,12 @@ use piccolo_engine::node::Keeps;
 use piccolo_engine::store::collection::Kind;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::key_slot::slot_of;
-use piccolo_tests::client::Op;
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::for_seeds;
-use piccolo_tests::model::Model;
-use piccolo_tests::reply::{Value, line};
-use piccolo_tests::world::World;
+use piccolo_sim::client::Op;
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::model::Model;
+use piccolo_sim::reply::{Value, line};
+use piccolo_sim::world::World;
 
 use crate::SECOND;
 

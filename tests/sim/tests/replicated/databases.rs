@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
-use piccolo_tests::client::Op;
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::for_seeds;
-use piccolo_tests::history::LARGE_PADDING;
-use piccolo_tests::linearizable::{self, Action, Answer, Call};
-use piccolo_tests::reply::{Value, command};
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::client::Op;
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::history::LARGE_PADDING;
+use piccolo_sim::linearizable::{self, Action, Answer, Call};
+use piccolo_sim::reply::{Value, command};
+use piccolo_sim::world::{World, begin_all};
 
 use crate::SECOND;
 

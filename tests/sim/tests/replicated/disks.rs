@@ -6,9 +6,9 @@ use piccolo_engine::disk::simulated::Disk;
 use piccolo_engine::node::{Keeps, Observed, Stop};
 use piccolo_gossip::Fatal;
 use piccolo_schema::ids::Slot;
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::for_seeds;
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::world::{World, begin_all};
 
 use crate::{SECOND, SEEDS, no_errors};
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
-use piccolo_tests::client::{Habits, Op};
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::for_seeds;
-use piccolo_tests::reply::command;
-use piccolo_tests::traffic::read;
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::client::{Habits, Op};
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::reply::command;
+use piccolo_sim::traffic::read;
+use piccolo_sim::world::{World, begin_all};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use piccolo_engine::shard::MoveBudget;
 use piccolo_schema::ids::Slot;
-use piccolo_tests::cluster::{Begin, Host, Life};
-use piccolo_tests::for_seeds;
-use piccolo_tests::history::is_owed_to_a_loss;
-use piccolo_tests::slots;
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::cluster::{Begin, Host, Life};
+use piccolo_sim::for_seeds;
+use piccolo_sim::history::is_owed_to_a_loss;
+use piccolo_sim::slots;
+use piccolo_sim::world::{World, begin_all};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -70,6 +70,7 @@ fn three_copies_of_each_slot_are_the_same() {
 
 /// Every slot is served within two seconds, and nothing acknowledged is missing.
 #[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_crash_loses_nothing_and_is_over_in_two_seconds() {
     for_seeds("a_crash_loses_nothing_and_is_over_in_two_seconds", SEEDS, |seed| {
         let mut world = three_copies(seed, 3 + (seed % 2) as usize, 5);

@@ -6,12 +6,12 @@ use piccolo_engine::disk::SyncPolicy;
 use piccolo_engine::node::Keeps;
 use piccolo_gossip::State;
 use piccolo_schema::key_slot::slot_of;
-use piccolo_tests::client::Op;
-use piccolo_tests::cluster::Begin;
-use piccolo_tests::for_seeds;
-use piccolo_tests::membership::{self, became, is_death};
-use piccolo_tests::reply::{Value, command};
-use piccolo_tests::world::{World, begin_all};
+use piccolo_sim::client::Op;
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::membership::{self, became, is_death};
+use piccolo_sim::reply::{Value, command};
+use piccolo_sim::world::{World, begin_all};
 
 use crate::SECOND;
 
