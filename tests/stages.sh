@@ -1,0 +1,289 @@
+# shellcheck shell=bash disable=SC2154
+# The stages of tests/run, which sets $full, $target and $scratch. A stage fails at its first
+# failing command.
+#
+# Cargo commands name no package where they can: another selection of packages enables other
+# features of the dependencies, and so rebuilds them.
+
+# Each release that a cluster can be upgraded from, and its commit.
+readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c)
+
+profile=cases
+[ "$full" = no ] || profile=release
+export PICCOLO_BIN=$target/$profile/piccolo
+export PICCOLO_LOADGEN=$target/$profile/loadgen
+export PICCOLO_CERIALIZER=$target/$profile/cerializer
+export PICCOLO_RUST_CLIENTS=$target/debug/piccolo-rust-clients
+export PICCOLO_TOUR=$target/debug/examples/tour
+export PICCOLO_WIDE=1
+export CARGO_TERM_COLOR=never
+# The wide set repeats its random cases, so that a change does not fail by chance.
+[ "$full" = yes ] || export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-7380}
+
+# need PROGRAM...: a missing tool fails a stage, it never skips one.
+need() {
+  local program
+  for program; do
+    type -P "$program" >/dev/null && continue
+    echo "$program is missing: run tests/setup (with --full for the long stages)" >&2
+    return 1
+  done
+}
+
+need_root() {
+  [ "$(id -u)" -ne 0 ] || return 0
+  echo "this stage creates network namespaces or mounts file systems: run it as root" >&2
+  return 1
+}
+
+# run_test TARGET ARGUMENT... runs a test program that the programs stage built. It bypasses cargo,
+# whose lock a background stage may hold for minutes, and fails if its filters select no test.
+run_test() {
+  local folder program
+  IFS=$'\t' read -r _ folder program < <(grep -m 1 "^$1"$'\t' "$scratch/tests")
+  shift
+  [ "$("$program" --list "$@" | grep -c ': test$')" -gt 0 ]
+  (cd "$folder" && "$program" "$@")
+}
+
+pytest() {
+  need "$PICCOLO_PYTHON"
+  "$PICCOLO_PYTHON" -m pytest "$@"
+}
+
+stage programs wide build "builds the optimized programs and the test programs"
+stage_programs() {
+  need jq
+  cargo build --locked --profile "$profile" --bins --features piccolo-engine/shard-count \
+    -p piccolo-engine -p piccolo-loadgen -p piccolo-cerializer
+  cargo build --locked -p piccolo-rust-clients
+  cargo test --locked --no-run --message-format=json-render-diagnostics |
+    jq -r 'select(.executable and .profile.test)
+      | [.target.name, (.manifest_path | rtrimstr("/Cargo.toml")), .executable] | @tsv' \
+      >"$scratch/tests"
+}
+
+stage system wide nodes "tests/system, ignored tests included: real nodes and clients (root)"
+stage_system() {
+  need redis-server redis-cli prometheus chromium node ip "$PICCOLO_PYTHON"
+  need_root
+  run_test system --include-ignored --skip upgrade:: --test-threads=4 --show-output
+}
+
+stage ignored wide nodes "the ignored tests of the crates, such as replies beside redis-server"
+stage_ignored() {
+  need redis-server
+  local name folder program failed=0
+  while IFS=$'\t' read -r -u 3 name folder program; do
+    case $name in system | simulated | replicated) continue ;; esac
+    (cd "$folder" && "$program" --ignored --skip canary) || failed=1
+  done 3<"$scratch/tests"
+  return "$failed"
+}
+
+stage rest wide nodes "tests/rest: the REST API on real nodes"
+stage_rest() { pytest tests/rest; }
+
+stage guide wide nodes "tests/guide: the examples of the guide (root)"
+stage_guide() {
+  need_root
+  pytest tests/guide
+}
+
+stage instructions wide nodes "instructions per GET and SET, against their limits"
+stage_instructions() {
+  need valgrind
+  python3 -m tests.instructions.instructions "$target/$profile/shard_count"
+}
+
+stage format wide cpu "rustfmt"
+stage_format() { cargo fmt --all --check; }
+
+stage lint wide cpu "clippy on every target"
+stage_lint() {
+  local workspace
+  # Each of these has a lock file of its own.
+  for workspace in tests/fuzz deploy/cargo; do
+    cargo metadata --locked --format-version 1 --manifest-path "$workspace/Cargo.toml" >/dev/null
+  done
+  cargo clippy --locked --workspace --all-targets --features piccolo-engine/shard-count -- -D warnings
+}
+
+stage python wide cpu "ruff, mypy, the tests of the harness; the mutants still apply"
+stage_python() {
+  local bin=$target/python/bin
+  need "$bin/ruff" "$bin/mypy"
+  "$bin/ruff" check
+  "$bin/ruff" format --check
+  "$bin/mypy"
+  pytest tests/harness
+  python3 -m tests.mutants --check
+}
+
+stage javascript wide cpu "eslint on all JavaScript, tsc on the web page"
+stage_javascript() {
+  local bin=$PICCOLO_NODE_MODULES/.bin
+  need "$bin/eslint" "$bin/tsc"
+  "$bin/eslint" --config tests/eslint.config.js --max-warnings 0 .
+  "$bin/tsc" -p engine/src/admin/page
+}
+
+stage shell wide cpu "shellcheck on all shell scripts"
+stage_shell() {
+  need "$target/python/bin/shellcheck"
+  git grep -lzE '^(#!.*[/ ](ba)?sh$|# shellcheck shell=)' -- ':!*.md' |
+    xargs -0 "$target/python/bin/shellcheck" --external-sources
+}
+
+stage documentation wide cpu "rustdoc without warnings"
+stage_documentation() {
+  RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
+}
+
+stage schema wide cpu "the generated Cap'n Proto code is current"
+stage_schema() {
+  need capnp capnpc-rust
+  mkdir "$scratch/schema"
+  schema/regenerate.sh "$scratch/schema"
+  diff -r schema/src/generated "$scratch/schema"
+}
+
+# cargo-deny takes minutes to build, so tests/supply.txt records the inputs that it last accepted.
+stage supply wide cpu "licences and sources of dependencies"
+stage_supply() {
+  local checks=(licenses bans sources)
+  {
+    echo "cargo-deny $CARGO_DENY_VERSION: ${checks[*]}"
+    git ls-files -z -- Cargo.lock deny.toml '*Cargo.toml' ':!tests/fuzz' ':!deploy' |
+      xargs -0 sha256sum
+  } >"$scratch/supply.txt"
+  if [ "$full" = no ] && cmp -s "$scratch/supply.txt" tests/supply.txt; then return 0; fi
+  need cargo-deny
+  cargo-deny --locked check "${checks[@]}"
+  cp "$scratch/supply.txt" tests/supply.txt
+  git diff --quiet -- tests/supply.txt || echo "tests/supply.txt has changed: commit it"
+}
+
+stage valgrind wide cpu "memcheck on the store and the script interpreter"
+stage_valgrind() {
+  need valgrind jq
+  if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
+  tests/valgrind/run
+}
+
+stage all-seeds wide cpu "all seeds of the tests of which cargo test runs an eighth"
+stage_all_seeds() { cargo test --locked --test membership --test malformed_input; }
+
+stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
+stage_simulator() {
+  # Cargo builds the `sim` program along with any test of its package.
+  cargo test --locked --config profile.test.package.piccolo-engine.opt-level=1 \
+    --features few-slots --test simulated --test replicated -- --include-ignored
+  "$target/debug/sim" slots --seeds 120
+}
+
+# released_program COMMIT prints the path of that release's piccolo, which is built once.
+released_program() {
+  local tree=$target/released/$1
+  if [ ! -x "$tree/piccolo" ]; then
+    rm -rf "$tree" && mkdir -p "$tree" && git archive "$1" | tar -x -C "$tree" &&
+      CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+        cargo build --locked --release -p piccolo-engine --bin piccolo \
+        --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target" &&
+      mv "$tree/target/release/piccolo" "$tree/" || return 1
+  fi
+  echo "$tree/piccolo"
+}
+
+stage upgrade full nodes "a rolling upgrade under load from each release"
+stage_upgrade() {
+  local release
+  for release in "${RELEASES[@]}"; do
+    PICCOLO_RELEASED=$(released_program "${release#*:}")
+    export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
+    run_test system --ignored --nocapture --test-threads=1 upgrade::
+    pytest tests/rest -k released
+  done
+}
+
+stage crashes full nodes "100 nodes killed under load, and 50 outages of a whole cluster"
+stage_crashes() {
+  PICCOLO_CRASHES=100 run_test system --include-ignored --nocapture crash:: outage::one
+  PICCOLO_CRASHES=50 run_test system --include-ignored --nocapture outage::three
+}
+
+stage large-collections full nodes "collections of a million elements through joins and crashes"
+stage_large_collections() {
+  PICCOLO_ELEMENTS=1000000 run_test system --include-ignored --nocapture collections::troubles
+}
+
+stage import full nodes "a million keys from redis-server and from its RDB file"
+stage_import() {
+  PICCOLO_IMPORT_KEYS=1000000 run_test system --include-ignored --nocapture import::every
+}
+
+stage more-rest full nodes "REST with more data and more random requests"
+stage_more_rest() { PICCOLO_FULL=1 pytest tests/rest -s -k "memory or schemathesis or one_copy"; }
+
+stage more-redis full nodes "600 seeds of scripts and collections beside redis-server"
+stage_more_redis() {
+  PICCOLO_SEEDS=600 run_test against_redis --include-ignored scripts:: collections::
+}
+
+stage redis-suite full nodes "the test suite of Redis 7.0"
+stage_redis_suite() { python3 -m tests.compat.redis_suite; }
+
+stage cache-libraries full nodes "cache libraries of Django, Rails and Node on a full store"
+stage_cache_libraries() { python3 -m tests.compat.cache_libraries; }
+
+stage applications full nodes "suites and examples of locks, rate limiters and queues"
+stage_applications() { python3 -m tests.compat.applications; }
+
+stage crowds full nodes "thousands of idle and slow clients"
+stage_crowds() { python3 -m tests.load.crowds; }
+
+stage full-cache full nodes "18 million requests on a cache that evicts"
+stage_full_cache() { python3 -m tests.load.full_cache; }
+
+stage installing full nodes "cargo install, packed crates, Debian packages and systemd (root)"
+stage_installing() {
+  need_root
+  python3 -m tests.packaging.installing
+}
+
+stage containers full nodes "the Compose and Kubernetes files, in network namespaces (root)"
+stage_containers() {
+  need_root
+  python3 -m tests.packaging.containers
+}
+
+stage model full cpu "every state of the larger models of a slot group"
+stage_model() {
+  # Not --release, so that debug assertions take part.
+  PICCOLO_FULL=1 CARGO_PROFILE_TEST_OPT_LEVEL=3 \
+    cargo test --locked -p piccolo-ring --test model -- --nocapture
+}
+
+stage seeds full cpu "the simulator's tests with all slots and 128 seeds (PICCOLO_SEEDS)"
+stage_seeds() {
+  local seeds=${PICCOLO_SEEDS:-128} tests=(cargo test --locked --release -p piccolo-sim)
+  export PICCOLO_FULL=1
+  PICCOLO_SEEDS=$seeds "${tests[@]}" --test membership --test simulated -- --include-ignored
+  # A seed with three replicas of every slot takes minutes.
+  PICCOLO_SEEDS=$(((seeds + 15) / 16)) "${tests[@]}" --test replicated -- --include-ignored
+}
+
+stage linearizability full cpu "10,000 random clusters under faults (PICCOLO_SEEDS)"
+stage_linearizability() {
+  cargo run --locked --release -p piccolo-sim --features few-slots --bin sim -- \
+    slots --seeds "${PICCOLO_SEEDS:-10000}"
+}
+
+stage mutants full cpu "each planted fault is caught by a test"
+stage_mutants() { python3 -m tests.mutants "$target/mutants"; }
+
+stage fuzz full cpu "every fuzz target for about a minute"
+stage_fuzz() { tests/fuzz/run; }
+
+stage microbenchmarks full cpu "each criterion benchmark runs once; no time is judged"
+stage_microbenchmarks() { cargo bench --locked -p piccolo-bench --bench '*' -- --test; }
