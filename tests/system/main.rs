@@ -9,6 +9,7 @@
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
+mod acceptance;
 mod bad_input;
 mod clients;
 mod clients_under_change;
@@ -43,7 +44,6 @@ mod removal;
 mod rest;
 mod restart;
 mod scripts;
-mod smoke;
 mod three_machines;
 mod traffic;
 mod upgrade;
