@@ -5,6 +5,7 @@ survivor must survive all of them.
 """
 
 import argparse
+import signal
 import sys
 import time
 from pathlib import Path
@@ -77,6 +78,8 @@ def main() -> None:
     if options.list:
         print("\n".join(by_name))
         return
+    # Unwinds, which kills the running cargo.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     problems = stale_mutants()
     if options.folder and not problems:
         try:

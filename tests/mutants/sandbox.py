@@ -28,6 +28,7 @@ class Sandbox:
     def __init__(self, folder: Path) -> None:
         self.tree = folder / "tree"
         self.environment = {
+            "PICCOLO_WIDE": "1",
             **os.environ,
             "CARGO_TARGET_DIR": str(folder / "target"),
             "CARGO_INCREMENTAL": "1",

@@ -31,7 +31,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command` in a process group of its own, its output in a file under `folder`.
+    /// Starts `command`, with its output in a file under `folder`.
     #[track_caller]
     pub(crate) fn start(name: &str, mut command: Command, folder: &Path) -> Self {
         command.stdin(Stdio::null());
@@ -54,7 +54,13 @@ impl Process {
     fn spawn(name: &str, mut command: Command, folder: &Path) -> Self {
         let log = folder.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log).expect("open the log");
-        command.process_group(0);
+        // Servers and load stay in our group, so that Ctrl-C on the tests stops them too.
+        let program = Path::new(command.get_program());
+        let has_no_children = command.get_args().any(|argument| argument == "serve")
+            || ["cerializer", "loadgen", "redis-server"].iter().any(|name| program.ends_with(name));
+        if !has_no_children {
+            command.process_group(0);
+        }
         forget_our_settings(&mut command);
         command.stdout(file.try_clone().expect("a second handle of the log")).stderr(file);
         let child = command.spawn().unwrap_or_else(|error| panic!("start {command:?}: {error}"));
