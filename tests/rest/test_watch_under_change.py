@@ -6,11 +6,15 @@ from tests.rest.counters import watch_through_changes
 from tests.rest.gateway import IS_FULL
 
 
-@pytest.mark.parametrize("copies", [3, 1], ids=["three_copies", "one_copy"])
-def test_each_change_comes_once_through_a_join_a_leave_and_a_crash(copies):
-    if copies == 1 and not IS_FULL:
+@pytest.mark.parametrize(
+    ("copies", "rate"),
+    [(3, 500), (1, 500), (3, 11_000)],
+    ids=["three_copies", "one_copy", "high_rate"],
+)
+def test_each_change_comes_once_through_a_join_a_leave_and_a_crash(copies, rate):
+    if (copies, rate) != (3, 500) and not IS_FULL:
         pytest.skip("in the full set")
-    outcome = watch_through_changes(copies, rate=500)
+    outcome = watch_through_changes(copies, rate)
     assert outcome.resets_before_crash == 0
     # With one copy keys were lost, which must be told.
     assert (outcome.resets > 0) == (copies == 1)
