@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Makes schema/src/generated anew from the .capnp files. Needs `capnp` (Debian: capnproto) and
-# `capnpc-rust` (cargo install capnpc --version 0.27.0 --locked).
+# Regenerates schema/src/generated from the .capnp files. Needs `capnp` (Debian: capnproto) and
+# `capnpc-rust` (cargo install capnpc --version 0.27.0 --locked); tests/setup installs both.
 set -euo pipefail
 cd "$(dirname "$0")"
+PATH=$PWD/../target/tools/bin:$PATH
 out=${1:-src/generated}
 for tool in capnp capnpc-rust rustfmt; do
   command -v "$tool" >/dev/null ||

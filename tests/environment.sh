@@ -2,8 +2,17 @@
 # Where tests/setup puts tools and tests/run finds them. Sourced in the repository's root.
 
 readonly CARGO_DENY_VERSION=0.20.2
+readonly CARGO_DENY_CHECKS=(licenses bans sources)
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export PICCOLO_PYTHON=$target/python/bin/python3
 export PICCOLO_NODE_MODULES=$target/node/node_modules
 export PATH=$target/tools/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin:/usr/sbin:/sbin
+
+# Prints all that the verdict of cargo-deny depends on. cargo-deny takes minutes to build, so it is
+# needed only when this differs from tests/supply.txt, which has the inputs that it last accepted.
+supply_inputs() {
+  echo "cargo-deny $CARGO_DENY_VERSION: ${CARGO_DENY_CHECKS[*]}"
+  git ls-files -z -- Cargo.lock deny.toml '*Cargo.toml' ':!tests/fuzz' ':!deploy' |
+    xargs -0 sha256sum
+}

@@ -70,13 +70,13 @@ stage_system() {
   run_test system --include-ignored --skip upgrade:: --test-threads=4 --show-output
 }
 
-stage ignored wide nodes "the ignored tests of the crates, such as replies beside redis-server"
-stage_ignored() {
+stage crates wide nodes "the tests of the crates with all seeds, ignored tests included"
+stage_crates() {
   need redis-server
   local name folder program failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
     case $name in system | simulated | replicated) continue ;; esac
-    (cd "$folder" && "$program" --ignored --skip canary) || failed=1
+    (cd "$folder" && "$program" --include-ignored --skip canary --quiet) || failed=1
   done 3<"$scratch/tests"
   return "$failed"
 }
@@ -106,7 +106,8 @@ stage_lint() {
   for workspace in tests/fuzz deploy/cargo; do
     cargo metadata --locked --format-version 1 --manifest-path "$workspace/Cargo.toml" >/dev/null
   done
-  cargo clippy --locked --workspace --all-targets --features piccolo-engine/shard-count -- -D warnings
+  cargo clippy --locked --workspace --all-targets --features piccolo-engine/shard-count \
+    -- -D warnings
 }
 
 stage python wide cpu "ruff, mypy, the tests of the harness; the mutants still apply"
@@ -148,19 +149,12 @@ stage_schema() {
   diff -r schema/src/generated "$scratch/schema"
 }
 
-# cargo-deny takes minutes to build, so tests/supply.txt records the inputs that it last accepted.
 stage supply wide cpu "licences and sources of dependencies"
 stage_supply() {
-  local checks=(licenses bans sources)
-  {
-    echo "cargo-deny $CARGO_DENY_VERSION: ${checks[*]}"
-    git ls-files -z -- Cargo.lock deny.toml '*Cargo.toml' ':!tests/fuzz' ':!deploy' |
-      xargs -0 sha256sum
-  } >"$scratch/supply.txt"
-  if [ "$full" = no ] && cmp -s "$scratch/supply.txt" tests/supply.txt; then return 0; fi
+  if [ "$full" = no ] && supply_inputs | cmp -s - tests/supply.txt; then return 0; fi
   need cargo-deny
-  cargo-deny --locked check "${checks[@]}"
-  cp "$scratch/supply.txt" tests/supply.txt
+  cargo-deny --locked check "${CARGO_DENY_CHECKS[@]}"
+  supply_inputs >tests/supply.txt
   git diff --quiet -- tests/supply.txt || echo "tests/supply.txt has changed: commit it"
 }
 
@@ -170,9 +164,6 @@ stage_valgrind() {
   if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
   tests/valgrind/run
 }
-
-stage all-seeds wide cpu "all seeds of the tests of which cargo test runs an eighth"
-stage_all_seeds() { cargo test --locked --test membership --test malformed_input; }
 
 stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
 stage_simulator() {
@@ -222,8 +213,10 @@ stage_import() {
   PICCOLO_IMPORT_KEYS=1000000 run_test system --include-ignored --nocapture import::every
 }
 
-stage more-rest full nodes "REST with more data and more random requests"
-stage_more_rest() { PICCOLO_FULL=1 pytest tests/rest -s -k "memory or schemathesis or one_copy"; }
+stage more-rest full nodes "REST with more data, more random requests and a faster watch"
+stage_more_rest() {
+  PICCOLO_FULL=1 pytest tests/rest -s -k "memory or schemathesis or one_copy or high_rate"
+}
 
 stage more-redis full nodes "600 seeds of scripts and collections beside redis-server"
 stage_more_redis() {

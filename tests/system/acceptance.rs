@@ -16,7 +16,7 @@ const KEYS: usize = 100;
 /// One cluster goes through all phases, since rebalancing 16384 slots is what takes the time.
 #[test]
 fn three_nodes_lose_nothing_through_a_join_a_kill_and_a_restart_from_disk() {
-    let folder = folder("smoke");
+    let folder = folder("acceptance");
     let data = ["a", "b", "c"].map(|name| folder.join(name).display().to_string());
     let flags = |at: usize| ["--sync=always", "--data-dir", &data[at]];
     let mut first = Node::new("a", &folder).flags(["--create"]).flags(flags(0));
@@ -35,7 +35,7 @@ fn three_nodes_lose_nothing_through_a_join_a_kill_and_a_restart_from_disk() {
     rest_and_resp_share_their_keys(&cluster);
 
     // The survivors take over the slots of the killed node, under load.
-    let mut verify = verify(&cluster, "smoke", &["--keys", "200", "-c", "3"]);
+    let mut verify = verify(&cluster, "acceptance", &["--keys", "200", "-c", "3"]);
     wait_for_writes(&cluster, 500);
     cluster.nodes[0].kill();
     write(&cluster.nodes[1], KEYS..2 * KEYS);
@@ -104,7 +104,7 @@ fn read(node: &Node, keys: Range<usize>) {
 }
 
 fn key(at: usize) -> String {
-    format!("smoke-{at}")
+    format!("acceptance-{at}")
 }
 
 fn value(at: usize) -> String {

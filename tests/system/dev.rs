@@ -218,6 +218,7 @@ fn dev_exits_with_0_when_its_last_node_is_shut_down() {
 }
 
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
 fn dev_leaves_no_process_behind_when_it_is_terminated_or_killed() {
     for signal in ["TERM", "KILL"] {
         let mut dev = Dev::start("dev-signalled", &["--nodes=1"]);

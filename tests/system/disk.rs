@@ -129,6 +129,7 @@ fn a_directory_that_cannot_be_used_says_why() {
 }
 
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
 fn files_that_are_deleted_under_a_node_are_written_again() {
     let data = folder("disk-deleted").join("data");
     let mut node = node_on(&data, "always");

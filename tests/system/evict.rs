@@ -17,6 +17,7 @@ pub(crate) const HELD_MAX: f64 = 1.1;
 pub(crate) const CACHE: [&str; 4] = ["--max-memory", "16m", "--evict", "allkeys-lru"];
 
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
 fn a_full_node_takes_twice_its_memory() {
     let cluster = Cluster::start("evict-one", 1, &CACHE);
     let most = write(&cluster, 0, 2 * LIMIT);

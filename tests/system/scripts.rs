@@ -212,6 +212,7 @@ fn a_script_that_takes_much_and_then_puts_it_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
 fn databases_and_texts_are_in_the_log_and_in_its_backup() {
     let case = folder("scripts-data");
     let [data, copy] = ["data", "copy"].map(|name| case.join(name).display().to_string());
@@ -232,6 +233,7 @@ fn databases_and_texts_are_in_the_log_and_in_its_backup() {
 }
 
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
 fn a_whole_database_may_fill_its_node_and_is_never_evicted() {
     for policy in ["noeviction", "allkeys-lru"] {
         let node = Node::alone("scripts-full", &["--max-memory", "16m", "--evict", policy]);

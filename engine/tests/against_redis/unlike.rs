@@ -64,6 +64,7 @@ fn what_would_be_too_long_is_refused() {
 
 /// On its way from another node the reply would be lost, and the elements with it.
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
 fn a_pop_that_is_too_long_takes_nothing() {
     let mut client = Client::new();
     for (fill, pop, len) in [

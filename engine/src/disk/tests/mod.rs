@@ -46,7 +46,7 @@ fn at_each_call(at: impl Fn(&Disk, usize), then: impl Fn(&Disk, Option<Life>) ->
 }
 
 #[test]
-#[ignore = "needs a minute"]
+#[ignore = "needs more time than `cargo test` has"]
 fn a_power_cut_at_any_call_loses_nothing_that_was_said_to_be_on_disk() {
     at_each_call(
         |disk, call| disk.0.borrow_mut().dies_at = Some(call),
@@ -62,7 +62,7 @@ fn a_power_cut_at_any_call_loses_nothing_that_was_said_to_be_on_disk() {
 }
 
 #[test]
-#[ignore = "needs a minute"]
+#[ignore = "needs more time than `cargo test` has"]
 fn a_failure_of_any_call_loses_nothing_at_all() {
     at_each_call(
         |disk, call| disk.0.borrow_mut().fails_at = Some(call),
@@ -80,7 +80,7 @@ fn a_failure_of_any_call_loses_nothing_at_all() {
 proptest! {
     /// The process is killed, or the power cut, in one life after the other.
     #[test]
-    #[ignore = "needs a minute"]
+    #[ignore = "needs more time than `cargo test` has"]
     fn each_life_begins_with_what_the_one_before_had_on_disk(
         seed: u64,
         lives in prop::collection::vec((0..3_usize, 0..160_usize, 0..400_usize, 0..2), 1..5),

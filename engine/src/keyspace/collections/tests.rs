@@ -59,6 +59,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
+    #[ignore = "needs more time than `cargo test` has"]
     fn copies_are_equal_whether_they_follow_or_are_sent_while_all_changes(
         hash_bits in select(&[u64::MAX, 0xff << 56, 1 << 63]),
         keys in 1..5_u8,

@@ -202,8 +202,8 @@ impl Clients {
         }
     }
 
-    /// A link is gone: the outcome of its writes is unknown, and its reads are retried. A read fails
-    /// instead if its client sent a write on the slot behind it, which the retry might see.
+    /// A link is gone: the outcome of its writes is unknown, and its reads are retried. A read
+    /// fails instead if its client sent a write on the slot behind it: a retry might see that.
     pub(crate) fn link_lost(&mut self, around: &mut Around, node: NodeId, lane: Lane) {
         let lost = Some(Destination::Peer(node, lane));
         let last_reads = BTreeSet::from_iter(self.requests.last_reads_at(node));

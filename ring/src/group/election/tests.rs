@@ -16,9 +16,10 @@ use crate::group::Step;
 #[test]
 fn what_is_served_under_a_lease_is_never_old() {
     let from_env = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let default_seeds = if from_env("PICCOLO_WIDE") == Some(1) { 256 } else { 32 };
     let seeds = match from_env("PICCOLO_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..from_env("PICCOLO_SEEDS").unwrap_or(256),
+        None => 0..from_env("PICCOLO_SEEDS").unwrap_or(default_seeds),
     };
     let mut reads = 0;
     for seed in seeds {
