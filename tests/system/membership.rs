@@ -84,7 +84,7 @@ fn never_held_dead(cluster: &Cluster, names: &[&str]) {
 }
 
 fn says_dead(log: &str, name: &str) -> bool {
-    log.contains(&format!(" {name} is dead"))
+    log.lines().any(|line| line.contains(&format!(" {name} (")) && line.ends_with(") is dead"))
 }
 
 #[track_caller]
