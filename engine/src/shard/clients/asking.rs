@@ -48,14 +48,14 @@ impl Clients {
         let soon = matches!(to, Destination::Sibling(_)) && (!write || alone());
         let fence = self.requests.rounds.of(slot);
         let asked = Asked { slot, to, fence, bytes: ask.body.len(), soon, write };
-        let routes = slots.routes.destination_changes() + self.requests.rounds.ended;
+        let reroutings = slots.routes.destination_changes() + self.requests.rounds.ended;
         let Some(session) = self.connections.session(key) else { return true };
-        if session.replies.overtakes(&asked, routes) {
+        if session.replies.overtakes(&asked, reroutings) {
             session.pause = Pause::UntilAnswered;
             return false;
         }
         if session.replies.is_empty() {
-            session.replies.routes_seen = routes;
+            session.replies.reroutings_seen = reroutings;
         }
         let resp3 = session.resp3;
         let ticket = self.expect_reply(&mut around.context, key, State::Waiting, Some(asked));

@@ -46,7 +46,7 @@ pub(crate) struct ReplyOrder {
     /// The count of changed destinations and ended rounds of bounces when the first of them was
     /// asked: while it is the same, a command can overtake another of its slot only if one of the
     /// two goes by a bulk link.
-    pub(crate) routes_seen: u64,
+    pub(crate) reroutings_seen: u64,
 }
 
 /// The place of an answer among the replies to a client of this shard.
@@ -132,7 +132,7 @@ impl ReplyOrder {
             asked_bytes: 0,
             bulk_slots: Vec::new(),
             reply_bytes: REPLY_BYTES_FIRST,
-            routes_seen: 0,
+            reroutings_seen: 0,
         }
     }
 
@@ -327,11 +327,11 @@ impl ReplyOrder {
 
     /// Whether `asked` could overtake an unanswered command of its slot: one that went elsewhere
     /// or by another link, or was sent before a bounce.
-    pub(super) fn overtakes(&self, asked: &Asked, routes: u64) -> bool {
+    pub(super) fn overtakes(&self, asked: &Asked, reroutings: u64) -> bool {
         if self.pending.is_empty() {
             return false;
         }
-        if self.routes_seen == routes && !asked.to.is_bulk() {
+        if self.reroutings_seen == reroutings && !asked.to.is_bulk() {
             return self.bulk_slots.contains(&asked.slot);
         }
         self.pending.iter().any(|pending| {
@@ -362,14 +362,14 @@ mod tests {
     fn neither_of_a_large_and_a_small_command_of_a_slot_overtakes_the_other() {
         for (first, second) in [(Lane::Bulk, Lane::Ordinary), (Lane::Ordinary, Lane::Bulk)] {
             let mut order = ReplyOrder::new();
-            let routes = order.routes_seen;
+            let reroutings = order.reroutings_seen;
             let ticket = order.push(State::Waiting, Some(asked(7, first)), false);
-            assert!(order.overtakes(&asked(7, second), routes), "{second:?} after {first:?}");
-            assert!(!order.overtakes(&asked(7, first), routes), "one link keeps its order");
-            assert!(!order.overtakes(&asked(8, second), routes), "slots have no mutual order");
+            assert!(order.overtakes(&asked(7, second), reroutings), "{second:?} after {first:?}");
+            assert!(!order.overtakes(&asked(7, first), reroutings), "one link keeps its order");
+            assert!(!order.overtakes(&asked(8, second), reroutings), "slots have no mutual order");
             order.push(State::Waiting, Some(asked(8, Lane::Ordinary)), false);
             order.make_ready(ticket, b"+OK\r\n".to_vec());
-            assert!(!order.overtakes(&asked(7, second), routes), "it has been answered");
+            assert!(!order.overtakes(&asked(7, second), reroutings), "it has been answered");
         }
     }
 
