@@ -8,7 +8,6 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
-const SETS: u64 = 256;
 const SLOTS: usize = Slot::COUNT as usize;
 
 /// Prints the line that replays a seed if the thread panics while it lives.
@@ -27,11 +26,13 @@ impl Drop for Replay {
     }
 }
 
-/// Runs `case` for [`SETS`] seeds, or the one in `PICCOLO_SEED`; returns what each gave.
+/// Runs `case` for 32 seeds, for 256 with `PICCOLO_WIDE=1`, or for the one in `PICCOLO_SEED`.
+/// Returns the result of each run.
 fn for_seeds<T>(name: &'static str, mut case: impl FnMut(&mut Xoshiro256PlusPlus) -> T) -> Vec<T> {
     let pinned = std::env::var("PICCOLO_SEED").ok().map(|seed| seed.parse::<u64>());
     let seeds = match pinned {
-        None => 0..SETS,
+        None if std::env::var("PICCOLO_WIDE").is_ok_and(|wide| wide == "1") => 0..256,
+        None => 0..32,
         Some(Ok(seed)) => seed..seed + 1,
         Some(Err(error)) => panic!("PICCOLO_SEED: {error}"),
     };

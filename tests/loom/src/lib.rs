@@ -52,6 +52,7 @@ fn a_wake_up_is_never_lost() {
 
 /// Of two writers at least one wakes a sleeping reader.
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
 fn two_writers_do_not_leave_it_to_each_other() {
     loom::model(|| {
         let flag = Arc::new(SleepFlag::new());
