@@ -259,7 +259,7 @@ stage_model() {
 
 stage seeds full cpu "the simulator's tests with all slots and 128 seeds (PICCOLO_SEEDS)"
 stage_seeds() {
-  local seeds=${PICCOLO_SEEDS:-128} tests=(cargo test --locked --release -p piccolo-sim)
+  local seeds=${PICCOLO_SEEDS:-128} tests=(cargo test --locked --profile "$profile" -p piccolo-sim)
   export PICCOLO_FULL=1
   PICCOLO_SEEDS=$seeds "${tests[@]}" --test membership --test simulated -- --include-ignored
   # A seed with three replicas of every slot takes minutes.
@@ -268,7 +268,7 @@ stage_seeds() {
 
 stage linearizability full cpu "10,000 random clusters under faults (PICCOLO_SEEDS)"
 stage_linearizability() {
-  cargo run --locked --release -p piccolo-sim --features few-slots --bin sim -- \
+  cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
     slots --seeds "${PICCOLO_SEEDS:-10000}"
 }
 
@@ -279,4 +279,6 @@ stage fuzz full cpu "every fuzz target for about a minute"
 stage_fuzz() { tests/fuzz/run; }
 
 stage microbenchmarks full cpu "each criterion benchmark runs once; no time is judged"
-stage_microbenchmarks() { cargo bench --locked -p piccolo-bench --bench '*' -- --test; }
+stage_microbenchmarks() {
+  cargo bench --locked --profile "$profile" -p piccolo-bench --bench '*' -- --test
+}
