@@ -38,7 +38,7 @@ class Dependency(abc.ABC):
         return folder
 
     def _folder(self, target: Path) -> Path:
-        return target.resolve() / "prepared" / self.name
+        return (target / "prepared").resolve() / self.name
 
     def _stamp(self, folder: Path) -> str:
         # With the folder, because a virtual environment does not survive a move.
