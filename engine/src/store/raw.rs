@@ -178,6 +178,12 @@ impl Handle {
         self.allocated() + self.held().map_or(0, Held::bytes)
     }
 
+    /// Whether it has a time to live.
+    #[inline]
+    pub(super) fn is_expiring(&self) -> bool {
+        self.shape().expires
+    }
+
     /// Bytes of its own allocation.
     #[inline]
     fn allocated(&self) -> usize {

@@ -37,9 +37,11 @@ pub struct SlotTable {
     entry_bytes: usize,
     /// Where a sweep under way goes on.
     sweep: Option<Box<Round>>,
+    /// Entries with a time to live.
+    expiring: usize,
 }
 
-const _: () = assert!(size_of::<SlotTable>() == 40);
+const _: () = assert!(size_of::<SlotTable>() == 48);
 
 enum Parts {
     One(Part),
@@ -49,7 +51,7 @@ enum Parts {
 impl SlotTable {
     /// No entries; allocates nothing.
     pub const fn new() -> Self {
-        Self { parts: Parts::One(Part::new(0)), entry_bytes: 0, sweep: None }
+        Self { parts: Parts::One(Part::new(0)), entry_bytes: 0, sweep: None, expiring: 0 }
     }
 
     /// Number of entries, expired ones included.
@@ -172,7 +174,7 @@ impl SlotTable {
             self.put_collection(hash, key, collection, expires, version);
             return true;
         }
-        let entry_bytes = &mut self.entry_bytes;
+        let (entry_bytes, expiring) = (&mut self.entry_bytes, &mut self.expiring);
         let there = self.parts.change(hash, |part| {
             let Ok(handle) = part.find(hash, key) else { return false };
             let value = match handle.held().and_then(Held::string) {
@@ -185,6 +187,8 @@ impl SlotTable {
             } else {
                 let new = handle.replacement(content);
                 *entry_bytes = *entry_bytes - handle.bytes() + new.bytes();
+                *expiring += usize::from(new.is_expiring());
+                *expiring -= usize::from(handle.is_expiring());
                 *handle = new;
             }
             true
@@ -201,6 +205,7 @@ impl SlotTable {
             return false;
         };
         self.entry_bytes -= handle.bytes();
+        self.expiring -= usize::from(handle.is_expiring());
         if self.is_empty() {
             *self = Self::new();
         }
@@ -231,6 +236,8 @@ impl SlotTable {
             Ok(handle) => {
                 let new = handle.replacement(content);
                 self.entry_bytes = self.entry_bytes - handle.bytes() + new.bytes();
+                self.expiring += usize::from(new.is_expiring());
+                self.expiring -= usize::from(handle.is_expiring());
                 *handle = new;
             }
             Err(vacant) => {
@@ -246,6 +253,7 @@ impl SlotTable {
             self.parts.make_room(hash);
             self.parts.part(hash).vacant(hash)
         });
+        self.expiring += usize::from(content.expires.is_some());
         self.entry_bytes += self.parts.change(hash, |part| part.put(vacant, hash, key, content));
     }
 }

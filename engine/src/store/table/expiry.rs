@@ -14,6 +14,11 @@ pub(super) struct Round {
 }
 
 impl SlotTable {
+    /// Number of entries with a time to live, expired ones included.
+    pub fn expiring(&self) -> usize {
+        self.expiring
+    }
+
     /// No entry ends before this: a lower bound, `None` if none ever ends.
     #[inline]
     pub fn first_expiry(&self) -> Option<UnixMillis> {

@@ -229,6 +229,8 @@ impl Pair {
     }
 
     fn check(&self) {
+        let expiring = self.model.values().filter(|held| held.expires.is_some());
+        assert_eq!(self.table.expiring(), expiring.count());
         assert_eq!(self.table.len(), self.model.len());
         assert_eq!(self.table.is_empty(), self.model.is_empty());
         let first = self.model.values().filter_map(|held| held.expires).min();
