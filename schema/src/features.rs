@@ -38,9 +38,13 @@ pub const WATCHING: u64 = 1 << 9;
 /// It reads flat frames of gets or of their replies. Said between native clients and nodes alone.
 pub const FLAT_READS: u64 = 1 << 10;
 
+/// It answers `SHARD.KEYSPACE`, by which INFO counts the keys of the cluster.
+pub const KEY_COUNTS: u64 = 1 << 13;
+
 /// What this build can do.
 pub const SPOKEN: u64 = DATABASES
     | SCRIPT_TEXTS
+    | KEY_COUNTS
     | COLLECTIONS
     | SHORT_HEARTBEATS
     | SHORT_CURSORS

@@ -53,7 +53,8 @@ const NOTES: &[(&str, &str)] = &[
     ("hrandfield", REPEATS),
     (
         "info",
-        "Of this node; `DBSIZE` counts the cluster. Commands are not timed one by one, so their \
+        "Of this node, but `keyspace` counts what `DBSIZE` counts. \
+         Commands are not timed one by one, so their \
          `usec` is 0. `loading` is 1 until the node has found its cluster. There are no fields of \
          what is not here: forks, files, replicas, memory that is freed later.",
     ),

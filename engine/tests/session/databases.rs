@@ -40,13 +40,17 @@ fn keys_of_each_database_are_counted_and_end_unasked() {
     node.told(
         "SCRIPT LOAD return\nSET a 1\nSELECT 5\nSET a 1 PX 9\nSELECT 20\nSET a 1 PX 9\nSET b 1\n",
     );
-    let counts =
-        |node: &mut Node| node.told("INFO keyspace\n").0.replace(",expires=0,avg_ttl=0", "");
-    assert!(counts(&mut node).contains("db0:keys=1\ndb5:keys=1\ndb20:keys=2\n\n"));
+    let counts = |node: &mut Node| node.told("INFO keyspace\n").0;
+    let told = counts(&mut node);
+    let lines = "db0:keys=1,expires=0,avg_ttl=0\ndb5:keys=1,expires=1,avg_ttl=9\n\
+                 db20:keys=2,expires=1,avg_ttl=9\n\n";
+    assert!(told.ends_with(lines), "{told}");
+    assert!(node.told("MULTI\nINFO\nEXEC\n").0.ends_with(lines));
     node.now.wall.0 += 100;
     node.wait(100);
     node.shard.turn();
-    assert!(counts(&mut node).contains("db0:keys=1\ndb20:keys=1\n\n"));
+    let lines = "db0:keys=1,expires=0,avg_ttl=0\ndb20:keys=1,expires=0,avg_ttl=0\n\n";
+    assert!(counts(&mut node).ends_with(lines));
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::shard::mesh::work::{Address, Asker, DEADLINE, Head, Work};
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::stream::StreamKey;
-use crate::shard::task::Ask;
+use crate::shard::task::{Ask, CENSUS_WAIT, KeyCounts};
 use crate::store::HELD_BYTES_MIN;
 
 impl Clients {
@@ -79,7 +79,10 @@ impl Clients {
             }
             Cow::Owned(body) => body.into(),
         };
-        let until = self.requests.leader_wait.until(around.context.now.moment, body.len());
+        let mut until = self.requests.leader_wait.until(around.context.now.moment, body.len());
+        if kind == RequestKind::Sweep && KeyCounts::is_request(&body) {
+            until = until.min(around.context.now.moment + CENSUS_WAIT);
+        }
         let head = Head { slot, database, kind, resp3, fence: 0, source: around.source(), until };
         let id = self.requests.insert(Asking::new(head, write, body, reply_to));
         self.send(slots, around, id, None);

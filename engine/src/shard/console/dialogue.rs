@@ -2,7 +2,7 @@
 
 use piccolo_schema::database::Database;
 
-use super::Console;
+use super::{Console, info};
 use crate::command::SessionCommand;
 use crate::resp::{Args, Reply};
 use crate::shard::around::Around;
@@ -77,6 +77,7 @@ impl Dialogue<'_> {
                 }
             }
             C::Cluster => return self.cluster(args),
+            C::Info if info::has_keyspace(args) => return self.info_with_keyspace(args),
             _ => {
                 let Some(session) = self.clients.connections.session(self.key) else { return true };
                 let (resp3, door) = (session.resp3, session.door);

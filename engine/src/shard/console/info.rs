@@ -5,8 +5,6 @@
 
 use std::fmt::Write as _;
 
-use piccolo_schema::database::Database;
-
 use crate::command;
 use crate::measures::calls::{CallResult, Number, OTHER};
 use crate::measures::counters::Shared;
@@ -45,7 +43,8 @@ const SECTIONS: [(&str, bool, Section); 10] = [
     ("CPU", true, cpu),
     ("Commandstats", false, command_stats),
     ("Cluster", true, cluster),
-    ("Keyspace", true, keyspace),
+    // Last, since a `Census` appends its lines.
+    ("Keyspace", true, |_, _| {}),
 ];
 
 /// One of the counts that shards publish.
@@ -89,12 +88,10 @@ const DAY: u64 = 86_400;
 
 /// The text of INFO, for the sections asked for.
 pub(super) fn info(subject: &Subject<'_>, args: &Args<'_>) -> String {
-    let asked =
-        |name: &str| args.iter().skip(1).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
-    let (all, default) = (asked("all") || asked("everything"), args.len() == 1 || asked("default"));
+    subject.context.published().publish_held(&subject.context.counters);
     let mut text = String::new();
     for (title, usual, write) in SECTIONS {
-        if all || default && usual || asked(title) {
+        if is_asked(args, title, usual) {
             if !text.is_empty() {
                 text.push_str("\r\n");
             }
@@ -103,6 +100,18 @@ pub(super) fn info(subject: &Subject<'_>, args: &Args<'_>) -> String {
         }
     }
     text
+}
+
+/// Whether INFO with these arguments has the keyspace section.
+pub(super) fn has_keyspace(args: &Args<'_>) -> bool {
+    is_asked(args, "Keyspace", true)
+}
+
+fn is_asked(args: &Args<'_>, title: &str, is_default: bool) -> bool {
+    let asked =
+        |name: &str| args.iter().skip(1).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+    let default = args.len() == 1 || asked("default");
+    asked("all") || asked("everything") || default && is_default || asked(title)
 }
 
 pub(crate) fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
@@ -124,6 +133,7 @@ fn server(&Subject { context, door, .. }: &Subject<'_>, text: &mut String) {
     line(text, format_args!("redis_mode:{mode}"));
     line(text, format_args!("piccolo_version:{}", env!("CARGO_PKG_VERSION")));
     line(text, format_args!("piccolo_node:{}", context.me));
+    line(text, format_args!("piccolo_cluster:{:032x}", context.cluster.0));
     line(text, format_args!("piccolo_shards:{}", context.shards));
     line(text, format_args!("os:{system}"));
     line(text, format_args!("arch_bits:{}", usize::BITS));
@@ -250,17 +260,6 @@ fn cluster(&Subject { context, door, .. }: &Subject<'_>, text: &mut String) {
     line(text, format_args!("cluster_enabled:{}", u8::from(door == Door::Cluster)));
     line(text, format_args!("piccolo_slots_led:{}", sum(context, |s| s.slots_led.get())));
     line(text, format_args!("piccolo_slots_moving:{}", sum(context, |s| s.slots_moving.get())));
-}
-
-fn keyspace(&Subject { context, .. }: &Subject<'_>, text: &mut String) {
-    context.published().publish_held(&context.counters);
-    let mut keys: Vec<usize> = Database::all()
-        .map(|database| Shared::size_led(&context.shared, database).entries)
-        .collect();
-    keys[0] = (sum(context, |s| s.keys.get()) as usize).saturating_sub(keys.iter().sum());
-    for (number, keys) in keys.iter().enumerate().filter(|(_, keys)| **keys > 0) {
-        line(text, format_args!("db{number}:keys={keys},expires=0,avg_ttl=0"));
-    }
 }
 
 #[cfg(test)]

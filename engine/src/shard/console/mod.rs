@@ -10,6 +10,7 @@ pub(crate) mod dialogue;
 mod errands;
 mod hello;
 mod info;
+mod keyspace;
 mod latency;
 mod packing;
 mod persistence;

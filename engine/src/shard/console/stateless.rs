@@ -13,6 +13,14 @@ use crate::shard::clients::session::Door;
 const LOADING: &str = "LOADING this node has not found its cluster yet";
 
 impl Dialogue<'_> {
+    /// The text of INFO, up to the title of the keyspace section.
+    pub(super) fn info_text(&self, args: &Args<'_>, door: Door) -> String {
+        let (context, baseline) = (&self.around.context, &self.console.baseline);
+        let client = self.clients.connections.get(self.key);
+        let is_cache = client.is_none_or(|client| client.session.database.is_cache());
+        info::info(&Subject { context, baseline, door, is_cache }, args)
+    }
+
     /// Answers that depend on no connection: these may stand in a transaction, too.
     pub(super) fn stateless_answer(
         &self,
@@ -39,13 +47,7 @@ impl Dialogue<'_> {
             // EXEC forgets what was watched, whatever is queued.
             SessionCommand::Unwatch => reply.ok(),
             SessionCommand::Config => config::get(&self.around.context, args, door, reply),
-            SessionCommand::Info => {
-                let (context, baseline) = (&self.around.context, &self.console.baseline);
-                let client = self.clients.connections.get(self.key);
-                let is_cache = client.is_none_or(|client| client.session.database.is_cache());
-                let text = info::info(&Subject { context, baseline, door, is_cache }, args);
-                reply.verbatim(*b"txt", &text);
-            }
+            SessionCommand::Info => reply.verbatim(*b"txt", &self.info_text(args, door)),
             SessionCommand::Help => command::help::write(args, reply),
             SessionCommand::Latency => latency::answer(args, reply),
             SessionCommand::Wait => {

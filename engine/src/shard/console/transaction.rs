@@ -4,6 +4,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
 use super::dialogue::Dialogue;
+use super::info;
 use crate::command::combine::gathering::Spread;
 use crate::command::databases::SEVERAL_SLOTS;
 use crate::command::run::discarded;
@@ -82,6 +83,9 @@ impl Dialogue<'_> {
                     let kind = sweep_kind(&self.around.context, sweep, args).ok()?;
                     Some(Spanning::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
                 }),
+                Place::Session(SessionCommand::Info) => {
+                    task::with_args(queued, |args| Some(Spanning::Census(self.census(args, door))))
+                }
                 _ => Spanning::of_keys(queued, self.clients.connections.budget.bytes_max()),
             }
         });
@@ -108,6 +112,7 @@ impl Dialogue<'_> {
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, resp3);
             task::with_args(queued, |args| match queued.command.place {
+                Place::Session(SessionCommand::Info) if info::has_keyspace(args) => {}
                 Place::Session(command) => self.stateless_answer(command, args, door, reply),
                 Place::Container(_) => {
                     self.stateless_answer(SessionCommand::Command, args, door, reply);

@@ -12,6 +12,7 @@ pub(crate) mod durability;
 mod effects;
 pub(crate) mod eviction;
 mod history;
+mod key_counts;
 mod logging;
 pub(crate) mod marks;
 mod owners;

@@ -19,6 +19,7 @@ use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Asker, Head, Work};
+use crate::shard::task::KeyCounts;
 use crate::store::Tables;
 
 impl Slots {
@@ -143,6 +144,10 @@ impl Slots {
         body: &[u8],
         reply: &mut Reply<'_>,
     ) -> Option<Version> {
+        if kind == RequestKind::Sweep && KeyCounts::is_request(body) {
+            self.count_keys(&around.context, body, reply);
+            return None;
+        }
         self.catch_up(place);
         if let Some(disk) = &self.feed.disk
             && let Some(trouble) = disk.refusal(self.slot_at(place), kind, body)

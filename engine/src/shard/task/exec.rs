@@ -12,6 +12,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::apart::Apart;
 use super::ask::{Ask, command, is_error};
+use super::census::Census;
 use super::split::Split;
 use super::sweep::Sweep;
 use super::transaction::{Queued, Watched};
@@ -41,6 +42,7 @@ pub(crate) enum Spanning {
     Split(Split),
     Apart(Apart),
     Sweep(Sweep),
+    Census(Census),
 }
 
 impl Spanning {
@@ -62,6 +64,7 @@ impl Spanning {
             Self::Split(split) => split.poll(),
             Self::Apart(apart) => apart.poll(),
             Self::Sweep(sweep) => sweep.poll(),
+            Self::Census(census) => census.poll(),
         }
     }
 
@@ -70,6 +73,7 @@ impl Spanning {
             Self::Split(split) => split.take(part, answer),
             Self::Apart(apart) => apart.take(part, answer),
             Self::Sweep(sweep) => sweep.take(part, answer),
+            Self::Census(census) => census.take(part, answer),
         }
     }
 
@@ -78,6 +82,11 @@ impl Spanning {
         match self {
             Self::Split(split) => split.done().then(|| split.take_reply(resp3)),
             Self::Apart(apart) => apart.take_reply(),
+            Self::Census(census) => census.done().then(|| {
+                let mut bytes = Vec::new();
+                census.write(&mut Reply::new(&mut bytes, resp3));
+                bytes
+            }),
             Self::Sweep(sweep) => sweep.done().then(|| {
                 let mut bytes = Vec::new();
                 sweep.write(&mut Reply::new(&mut bytes, resp3));

@@ -1,4 +1,5 @@
 //! Tests that script several shards together.
 
 mod cluster;
+mod keyspace;
 mod ordering;

@@ -1,0 +1,47 @@
+//! INFO with its keyspace section: which slots are counted, and which nodes are asked.
+
+use std::collections::BTreeMap;
+
+use piccolo_schema::features::KEY_COUNTS;
+use piccolo_schema::ids::{NodeId, Slot};
+
+use super::dialogue::Dialogue;
+use crate::resp::Args;
+use crate::shard::clients::session::Door;
+use crate::shard::slots::routes::Destination;
+use crate::shard::task::{Census, Task};
+use crate::slot_set::SlotSet;
+
+impl Dialogue<'_> {
+    /// Begins the reply to INFO. Returns false if it has to wait for earlier commands.
+    pub(super) fn info_with_keyspace(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.key) else { return true };
+        if !session.drain() {
+            return false;
+        }
+        let door = session.door;
+        let census = self.census(args, door);
+        self.clients.begin_task(&mut self.around.context, self.key, || Task::Census(census))
+    }
+
+    /// Counts the keys that DBSIZE counts at this port, but waits for no node known to be down.
+    pub(super) fn census(&self, args: &Args<'_>, door: Door) -> Census {
+        let context = &self.around.context;
+        let peers_count = context.members.features & KEY_COUNTS != 0;
+        let (mut groups, mut uncounted) = (BTreeMap::<NodeId, SlotSet>::new(), 0);
+        for slot in Slot::all() {
+            let leader = match self.slots.destination(context, slot, 0) {
+                Destination::Here | Destination::Sibling(_) => Some(context.me),
+                _ if door == Door::Cluster => continue,
+                Destination::Peer(node, _) => Some(node)
+                    .filter(|node| peers_count && !self.around.peers.silence.is_silent(*node)),
+                Destination::Nowhere => None,
+            };
+            match leader {
+                Some(node) => groups.entry(node).or_default().insert(slot),
+                None => uncounted += 1,
+            }
+        }
+        Census::new(self.info_text(args, door), groups.into_values().collect(), uncounted)
+    }
+}
