@@ -9,11 +9,13 @@ use super::elements::{Element, Elements};
 use super::error::RdbError;
 use super::header::{Format, HEADER_BYTES, is_append_only};
 use super::input::Input;
-use super::layout::Part::{self, Many, Module, Numbers, Text};
+use super::layout::Part::{self, Bytes, Many, Module, Numbers, Text};
 use super::layout::{of_type, skip};
 
 const STRING: u8 = 0;
 const VALKEY_SLOT_IMPORT: u8 = 243;
+/// Redis 8.6: what modules have attached to the next key.
+const KEY_METADATA: u8 = 243;
 const SLOT_INFO: u8 = 244;
 const FUNCTIONS: u8 = 245;
 const MODULE_DATA: u8 = 247;
@@ -123,6 +125,7 @@ impl<R: BufRead> Reader<R> {
                 VALKEY_SLOT_IMPORT if self.format == Format::Valkey => {
                     self.skip(&[Text, Many(&[Numbers(2)])])?;
                 }
+                KEY_METADATA => self.skip(&[Many(&[Bytes(4), Module])])?,
                 SLOT_INFO => return self.skip(&[Numbers(3)]).map(|()| Record::OfCluster),
                 FUNCTIONS => return self.skip(&[Text]).map(|()| Record::Functions),
                 PROPERTY => {

@@ -116,6 +116,14 @@ fn old_streams_and_types_of_modules_are_passed_over() {
 }
 
 #[test]
+fn metadata_of_modules_is_skipped_and_its_key_keeps_its_expiry() {
+    let body = b"\xfd\x02\0\0\0\xf3\x02NAME\x02\x07\x05\x01s\0MORE\0\0\x01k\x01v";
+    let content = Content::String("k".into(), "v".into());
+    let entry = Record::Entry(Entry { database: 0, expiry: Some(2000), content });
+    assert_eq!(read(&file(body)).unwrap(), [entry, END]);
+}
+
+#[test]
 fn a_file_without_a_checksum_says_so() {
     for bytes in [&b"REDIS0004\xff"[..], b"VALKEY080\xf3\x01j\x01\0\x05\xff\0\0\0\0\0\0\0\0"] {
         assert_eq!(read(bytes).unwrap(), [Record::End { verified: false }]);
