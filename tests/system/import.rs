@@ -3,6 +3,7 @@
 //! `PICCOLO_IMPORT_KEYS=1000000` makes the first case the large one.
 
 mod collections;
+mod sources;
 
 use std::process::Command;
 use std::{env, fs};

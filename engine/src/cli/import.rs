@@ -2,11 +2,12 @@
 //!
 //! `file` and `server` are the sources. Both hand their keys to the `target`, which writes them and
 //! keeps the `summary`; a `collection` goes there in pieces. Waiting and trying again is the matter
-//! of `connection` alone.
+//! of `connection` alone. A server that may have taken writes is read twice, to compare a `digest`.
 
 mod address;
 mod collection;
 mod connection;
+mod digest;
 mod error;
 mod file;
 mod info;
@@ -55,6 +56,10 @@ pub struct ImportFlags {
     /// End with exit code 0 even if keys are left out
     #[arg(long)]
     pub partial: bool,
+    /// End with exit code 0 even if the source takes writes meanwhile, or is a replica without its
+    /// master
+    #[arg(long)]
+    pub allow_stale: bool,
     /// How long to keep trying a server that is loading, full or failing over
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub wait: u32,
@@ -68,7 +73,7 @@ pub struct ImportFlags {
 /// # Errors
 ///
 /// If the source cannot be read to its end, if the target does not take the keys, or if some are
-/// left out that `flags` do not allow to be.
+/// left out or stale and `flags` do not allow that.
 pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> {
     if !flags.surplus.is_empty() {
         return Err(ImportError::Usage("give one source, and the target behind --to"));
@@ -79,7 +84,8 @@ pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> 
     let database = from.as_ref().map_or(flags.database, |from| from.database);
     let summary = if let Some(from) = from {
         let server = Server::open(from, patience)?;
-        Target::open(to, database, patience)?.fill(|target| server.copy(target))?
+        Target::open(to, database, patience)?
+            .fill(|target| server.copy(target, flags.allow_stale))?
     } else {
         let file = RdbFile::open(flags.source.as_ref())?;
         Target::open(to, database, patience)?.fill(|target| file.copy(target))?

@@ -95,6 +95,9 @@ pub enum Command {
     ///
     /// Strings, hashes, lists, sets and sorted sets are copied with their times to live, and
     /// replace keys of the same names. Streams are counted and left out. The source is only read.
+    ///
+    /// Stop the writers of a running server first: if its keys change meanwhile, the exit code is
+    /// 1. With a Piccolo as the source and a Redis behind --to, this is the way back to Redis.
     Import(import::ImportFlags),
     /// Completions and man pages.
     #[command(flatten)]

@@ -92,7 +92,7 @@ impl<'a> Collection<'a> {
         let found = value::array_items(&results).and_then(|mut all| value::integer(all.next()?));
         if self.piece.has_ended(unix_millis() as u64) {
             self.leave_out(Reason::Ended);
-        } else if !self.piece.joins(found.unwrap_or(0) as u64) {
+        } else if !self.target.is_dry_run && !self.piece.joins(found.unwrap_or(0) as u64) {
             self.leave_out(Reason::Dropped);
         }
         self.piece.offset += self.elements() as u64;

@@ -38,6 +38,19 @@ pub enum ImportError {
     /// Something happened to a server by which keys may be missing.
     #[error("{0} {1} meanwhile, so that keys may be missing")]
     Changed(String, &'static str),
+    /// The source changed while it was read, by so many writes if it counts them.
+    #[error(
+        "the source took {} meanwhile, so the copy differs from it: stop its writers, flush the \
+         target and import again (--allow-stale accepts such a copy)",
+        writes(*.0)
+    )]
+    Written(Option<u64>),
+    /// The source is a replica whose keys may be out of date.
+    #[error(
+        "{0} is a replica that has lost its master, so its keys may be stale: import from the \
+         master (--allow-stale accepts such a copy)"
+    )]
+    StaleReplica(String),
     /// Another error, after so many keys.
     #[error("{}; {}", .0, how_far(*.1))]
     Stopped(Box<ImportError>, usize),
@@ -55,6 +68,11 @@ impl ImportError {
             _ => 1,
         }
     }
+}
+
+/// "3 writes", or "writes" if their number is unknown.
+pub(super) fn writes(count: Option<u64>) -> String {
+    count.map_or_else(|| "writes".to_owned(), |count| counted(count as usize, "write", "writes"))
 }
 
 fn how_far(keys: usize) -> String {

@@ -101,7 +101,7 @@ impl Pass<'_> {
             Record::OfCluster => "the file is of one node of a cluster: import that of each master",
             Record::OfAppendOnly => "the file is only the base of an AOF: later writes are missing",
         };
-        target.summary.notes.insert(note);
+        target.summary.notes.insert(note.to_owned());
         Ok(())
     }
 

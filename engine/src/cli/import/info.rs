@@ -25,6 +25,35 @@ impl Info {
         self.field("run_id")
     }
 
+    pub(super) fn is_piccolo(&self) -> bool {
+        self.field("piccolo_version").is_some()
+    }
+
+    /// Whether both are the same server, or nodes of the same Piccolo cluster.
+    pub(super) fn shares_keys_with(&self, other: &Self) -> bool {
+        let is_same = |name| self.field(name).is_some() && self.field(name) == other.field(name);
+        is_same("run_id") || is_same("piccolo_cluster")
+    }
+
+    fn is_replica(&self) -> bool {
+        matches!(self.field("role"), Some("slave" | "replica"))
+    }
+
+    /// Whether it is a replica that does not hear from its master.
+    pub(super) fn is_stale_replica(&self) -> bool {
+        self.is_replica() && self.field("master_link_status") != Some("up")
+    }
+
+    /// Changes to keys since `earlier`, if the server's counter tells. A snapshot resets that
+    /// counter, a replica's full sync bypasses it, and Piccolo has none.
+    pub(super) fn writes_since(&self, earlier: &Self) -> Option<u64> {
+        let changes = |info: &Self| info.field("rdb_changes_since_last_save")?.parse::<u64>().ok();
+        let saves = ["rdb_saves", "rdb_last_save_time"];
+        let has_saved = saves.into_iter().any(|name| self.field(name) != earlier.field(name));
+        let writes = changes(self)?.checked_sub(changes(earlier)?)?;
+        (!has_saved && (writes > 0 || !self.is_replica())).then_some(writes)
+    }
+
     pub(super) fn evicted_keys(&self) -> Option<&str> {
         self.field("evicted_keys")
     }
@@ -55,6 +84,16 @@ impl Info {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn writes_are_counted_unless_a_snapshot_has_reset_the_counter() {
+        let info = |changes: u64, saves: u64| {
+            Info(format!("rdb_changes_since_last_save:{changes}\r\nrdb_saves:{saves}"))
+        };
+        let later = [info(5, 0), info(8, 0), info(5, 1), info(2, 0), Info(String::new())];
+        let writes = later.map(|now| now.writes_since(&info(5, 0)));
+        assert_eq!(writes, [Some(0), Some(3), None, None, None]);
+    }
 
     #[test]
     fn hashes_with_fields_that_end_are_counted_in_the_words_of_either_server() {

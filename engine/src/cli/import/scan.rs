@@ -5,6 +5,7 @@ use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::collection::Collection;
 use super::connection::Connection;
+use super::digest::{Digest, hash};
 use super::error::ImportError;
 use super::progress::{Progress, unix_millis};
 use super::summary::Reason;
@@ -26,6 +27,7 @@ type Timed = Option<(Vec<u8>, Option<i64>)>;
 pub(super) struct Scan<'a> {
     source: &'a mut Connection,
     target: &'a mut Target,
+    digest: &'a mut Digest,
     /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
     tells_expiry: bool,
 }
@@ -34,10 +36,11 @@ impl<'a> Scan<'a> {
     pub(super) fn new(
         source: &'a mut Connection,
         target: &'a mut Target,
+        digest: &'a mut Digest,
     ) -> Result<Self, ImportError> {
         let reply = source.call(&[b"PEXPIRETIME", b"any"])?;
         let tells_expiry = !matches!(error_code(&reply), Some("ERR" | "NOPERM"));
-        Ok(Self { source, target, tells_expiry })
+        Ok(Self { source, target, digest, tells_expiry })
     }
 
     pub(super) fn run(mut self, progress: &mut Progress) -> Result<(), ImportError> {
@@ -91,6 +94,8 @@ impl<'a> Scan<'a> {
             };
             match value::bulk(&got) {
                 Some(value) if self.fits(key, value.len()) => {
+                    let identity = self.identity(key, expiry);
+                    self.digest.add((identity, value), expiry);
                     self.target.put(key, value, expiry)?;
                 }
                 Some(_) => self.target.leave_out(Reason::TooLong(self.target.string_bytes_max)),
@@ -146,6 +151,8 @@ impl<'a> Scan<'a> {
         mut reply: Vec<u8>,
         expiry: Option<i64>,
     ) -> Result<(), ImportError> {
+        let identity = (self.identity(key, expiry), kind as u8);
+        let (mut content, mut position) = (0_u64, 0_usize);
         let mut collection = Collection::new(self.target, key, kind, expiry);
         while collection.is_wanted() && error_code(&reply) != Some("WRONGTYPE") {
             let (cursor, strings) =
@@ -154,8 +161,18 @@ impl<'a> Scan<'a> {
             if strings.is_empty() && kind_of(&self.source.call(&[b"TYPE", key])?) != Some(kind) {
                 break;
             }
-            strings.chunks(kind.width()).try_for_each(|element| collection.add(element))?;
-            let Some(next) = walk.behind(cursor, &strings) else { return collection.finish() };
+            for element in strings.chunks(kind.width()) {
+                collection.add(element)?;
+                // Only a list has the same order in every pass.
+                position += usize::from(kind == Kind::List);
+                content = content.wrapping_add(hash((position, element)));
+            }
+            let Some(next) = walk.behind(cursor, &strings) else {
+                if collection.is_wanted() {
+                    self.digest.add((identity, content), expiry);
+                }
+                return collection.finish();
+            };
             (walk, reply) = (next, next.ask(key, |words| self.source.call(words))?);
         }
         collection.leave_out(Reason::Ended);
@@ -182,6 +199,11 @@ impl<'a> Scan<'a> {
     fn ask_each(&mut self, name: &[&[u8]], keys: &[&[u8]]) -> Result<Vec<Vec<u8>>, ImportError> {
         let commands = keys.iter().map(|&key| command(&[name, &[key]].concat()));
         self.source.call_all(&commands.collect::<Vec<_>>())
+    }
+
+    /// A hash of all but the value of a key. An expiry computed from `PTTL` differs in each pass.
+    fn identity(&self, key: &[u8], expiry: Option<i64>) -> u64 {
+        hash((self.source.database(), key, expiry.map(|at| self.tells_expiry.then_some(at))))
     }
 
     fn fits(&self, key: &[u8], value_bytes: usize) -> bool {

@@ -1,13 +1,16 @@
 //! A running server as the source, or the whole Redis Cluster that it is a node of.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use piccolo_schema::database::Database;
 
 use super::address::Address;
 use super::connection::Connection;
-use super::error::ImportError;
+use super::digest::Digest;
+use super::error::{ImportError, writes};
 use super::info::Info;
-use super::progress::{Progress, tell};
+use super::progress::{Progress, tell, unix_millis};
 use super::scan::Scan;
 use super::summary::Reason;
 use super::target::Target;
@@ -60,45 +63,147 @@ impl Server {
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()?, masters, database })
     }
 
-    pub(super) fn copy(mut self, target: &mut Target) -> Result<(), ImportError> {
+    /// `allows_stale`: a copy that differs from the source gets a note instead of an error.
+    pub(super) fn copy(
+        mut self,
+        target: &mut Target,
+        allows_stale: bool,
+    ) -> Result<(), ImportError> {
         if self.nodes.iter().any(|(_, info)| target.is(info)) {
-            return Err(ImportError::Usage("the source and the target are the same server"));
+            let why = "the source and the target are the same server, or nodes of one cluster";
+            return Err(ImportError::Usage(why));
         }
-        // The first is read whatever was said of it: not every server counts its keys.
-        let (mut total, mut databases) = (0, BTreeSet::from([self.database]));
-        for (database, keys) in self.nodes.iter().flat_map(|(_, info)| info.databases()) {
+        for (connection, info) in &self.nodes {
+            check_replica(connection, info, target, allows_stale)?;
+        }
+        let sizes = self.sizes()?;
+        for (&database, &keys) in &sizes {
             if target.place_of(database).is_some() {
-                databases.insert(database);
-                total += keys as u64;
-            } else {
+                let timed = self.nodes.iter().map(|(_, info)| info.timed_hashes(database));
+                target.summary.timed_hashes += timed.sum::<usize>();
+            } else if keys > 0 {
                 target.summary.leave_out(Reason::Database(database), keys);
             }
         }
-        let mut progress = Progress::start("importing", total);
-        for database in databases {
-            target.turn_to(database)?;
-            for (connection, info) in &mut self.nodes {
-                target.summary.timed_hashes += info.timed_hashes(database);
-                connection.select(database);
-                Scan::new(connection, target)?.run(&mut progress)?;
+        let start = unix_millis();
+        let copied = self.read("importing", &sizes, target, start)?;
+        target.flush()?;
+        let count = self.verify(target, allows_stale)?;
+        if count == Some(0) {
+            return Ok(());
+        }
+        let took = format!("the source took {} meanwhile", writes(count));
+        if allows_stale {
+            let unknown = "the source does not count writes: the copy may lack recent ones";
+            let note = count.map_or(unknown.into(), |_| took + ": the copy may lack them");
+            target.summary.notes.insert(note);
+            return Ok(());
+        }
+        let sizes = self.sizes()?;
+        let present = target.dry_run(|target| self.read("verifying", &sizes, target, start))?;
+        if !copied.matches(&present, unix_millis()) {
+            return Err(ImportError::Written(count));
+        }
+        if count.is_some() {
+            target.summary.notes.insert(took + ", but a second read found the copied keys equal");
+        }
+        Ok(())
+    }
+
+    /// The number of keys in each database that has any. The first is always listed, since not
+    /// every server counts its keys.
+    fn sizes(&mut self) -> Result<BTreeMap<u64, usize>, ImportError> {
+        let mut sizes = BTreeMap::from([(self.database, 0)]);
+        for (connection, _) in &mut self.nodes {
+            let info = Info::ask(connection)?;
+            let mut own: BTreeMap<u64, usize> = info.databases().collect();
+            if info.is_piccolo() && !info.is_cluster() {
+                own.extend(piccolo_sizes(connection)?);
+            }
+            for (database, keys) in own {
+                *sizes.entry(database).or_default() += keys;
             }
         }
-        self.verify()
+        Ok(sizes)
+    }
+
+    /// One pass over the databases that the target takes.
+    fn read(
+        &mut self,
+        verb: &'static str,
+        sizes: &BTreeMap<u64, usize>,
+        target: &mut Target,
+        start: i64,
+    ) -> Result<Digest, ImportError> {
+        let taken: Vec<_> =
+            sizes.iter().filter(|(database, _)| target.place_of(**database).is_some()).collect();
+        let mut progress = Progress::start(verb, taken.iter().map(|(_, keys)| **keys as u64).sum());
+        let mut digest = Digest::new(start);
+        for (&database, _) in taken {
+            target.turn_to(database)?;
+            for (connection, _) in &mut self.nodes {
+                connection.select(database);
+                Scan::new(connection, target, &mut digest)?.run(&mut progress)?;
+            }
+        }
+        Ok(digest)
     }
 
     /// A cursor means nothing after a restart, and a key may have moved to a node already read.
-    fn verify(&mut self) -> Result<(), ImportError> {
+    /// Returns how many writes the source has taken since the start, if all its nodes tell.
+    fn verify(
+        &mut self,
+        target: &mut Target,
+        allows_stale: bool,
+    ) -> Result<Option<u64>, ImportError> {
+        let mut total = Some(0);
         for (connection, at_start) in &mut self.nodes {
-            let name = connection.address.to_string();
-            if Info::ask(connection)?.run_id() != at_start.run_id() {
+            let (name, now) = (connection.address.to_string(), Info::ask(connection)?);
+            if now.run_id() != at_start.run_id() {
                 return Err(ImportError::Changed(name, "was restarted"));
             }
             if at_start.is_cluster() && !are_at_rest(&self.masters, &masters(connection)?) {
                 return Err(ImportError::Changed(name, "has moved slots"));
             }
+            check_replica(connection, &now, target, allows_stale)?;
+            total = total.zip(now.writes_since(at_start)).map(|(total, writes)| total + writes);
         }
-        Ok(())
+        Ok(total)
     }
+}
+
+fn check_replica(
+    source: &Connection,
+    info: &Info,
+    target: &mut Target,
+    allows_stale: bool,
+) -> Result<(), ImportError> {
+    if info.is_stale_replica() {
+        if !allows_stale {
+            return Err(ImportError::StaleReplica(source.address.to_string()));
+        }
+        let note = "the source is a replica that has lost its master: its keys may be stale";
+        target.summary.notes.insert(note.into());
+    }
+    Ok(())
+}
+
+/// By `DBSIZE`: INFO of Piccolo omits the keys of other nodes up to release 0.2.0, and later those
+/// of nodes that do not answer.
+fn piccolo_sizes(connection: &mut Connection) -> Result<Vec<(u64, usize)>, ImportError> {
+    let (mut sizes, selected) = (Vec::new(), connection.database());
+    for database in 0..Database::COUNT as u64 {
+        connection.select(database);
+        let reply = match connection.call(&[b"DBSIZE"]) {
+            // With a member of release 0.1.0 a cluster has database 0 alone.
+            Err(ImportError::Refused(..)) if database == 1 => break,
+            reply => reply?,
+        };
+        let keys = value::integer(&reply).ok_or_else(|| connection.unexpected(&reply))?;
+        sizes.extend((keys > 0).then_some((database, keys as usize)));
+    }
+    connection.select(selected);
+    Ok(sizes)
 }
 
 fn masters(connection: &mut Connection) -> Result<Vec<Master>, ImportError> {

@@ -20,7 +20,7 @@ pub(super) struct Summary {
     pub(super) timed_hashes: usize,
     pub(super) bytes: u64,
     pub(super) seconds: u32,
-    pub(super) notes: BTreeSet<&'static str>,
+    pub(super) notes: BTreeSet<String>,
     left_out: BTreeMap<Reason, usize>,
 }
 

@@ -23,6 +23,10 @@ pub(super) struct Target {
     pub(super) summary: Summary,
     /// Asked beforehand, since a longer string would only have the connection closed.
     pub(super) string_bytes_max: usize,
+    /// Nothing is written while this is set.
+    pub(super) is_dry_run: bool,
+    /// A Redis has 16 unless configured otherwise.
+    databases: usize,
     connection: Connection,
     at_start: Info,
     /// The one database of the source that is taken. Without it each keeps its number.
@@ -47,10 +51,17 @@ impl Target {
         }
         let limit = setting(&connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
         let string_bytes_max = limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX);
+        let mut databases = Database::COUNT;
+        if !at_start.is_piccolo() {
+            let reply = connection.call(&[b"CONFIG", b"GET", b"databases"])?;
+            databases = setting(&reply).unwrap_or(databases);
+        }
         let (summary, batch, batch_commands, batch_bytes) = Default::default();
         Ok(Self {
             summary,
             string_bytes_max,
+            is_dry_run: false,
+            databases,
             connection,
             at_start,
             chosen,
@@ -72,15 +83,28 @@ impl Target {
         Ok(self.summary)
     }
 
+    /// Runs `read` with the same limits as the copy, but writes and counts nothing.
+    pub(super) fn dry_run<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, ImportError>,
+    ) -> Result<T, ImportError> {
+        self.flush()?;
+        let summary = std::mem::take(&mut self.summary);
+        self.is_dry_run = true;
+        let outcome = read(self);
+        (self.summary, self.is_dry_run) = (summary, false);
+        outcome
+    }
+
     pub(super) fn is(&self, server: &Info) -> bool {
-        server.run_id().is_some() && server.run_id() == self.at_start.run_id()
+        server.shares_keys_with(&self.at_start)
     }
 
     /// Into which database one of the source goes, if into any.
     pub(super) fn place_of(&self, database: u64) -> Option<u64> {
         match self.chosen {
             Some(chosen) => (chosen == database).then(|| self.connection.database()),
-            None => Database::new(database).map(|_| database),
+            None => (database < self.databases as u64).then_some(database),
         }
     }
 
@@ -98,7 +122,7 @@ impl Target {
     fn held(&mut self) -> Result<i64, ImportError> {
         let databases: Vec<u64> = match self.chosen {
             Some(_) => vec![self.connection.database()],
-            None => (0..Database::COUNT as u64).collect(),
+            None => (0..self.databases as u64).collect(),
         };
         databases.into_iter().try_fold(0, |held, database| {
             self.connection.select(database);
@@ -127,6 +151,9 @@ impl Target {
         bytes: usize,
         expires: bool,
     ) -> Result<(), ImportError> {
+        if self.is_dry_run {
+            return Ok(());
+        }
         self.batch_commands += request.commands;
         self.batch_bytes += bytes;
         self.batch.push(request);
@@ -138,6 +165,9 @@ impl Target {
 
     /// The reply to `request`, which is executed after all that was queued.
     pub(super) fn write_now(&mut self, request: Request) -> Result<Vec<u8>, ImportError> {
+        if self.is_dry_run {
+            return Ok(Vec::new());
+        }
         self.flush()?;
         let reply = self.connection.call_all(&[request])?.concat();
         if error_code(&reply).is_some() {
@@ -151,7 +181,7 @@ impl Target {
         self.summary.leave_out(reason, 1);
     }
 
-    fn flush(&mut self) -> Result<(), ImportError> {
+    pub(super) fn flush(&mut self) -> Result<(), ImportError> {
         let mut refusal = None;
         self.connection.pipeline(&self.batch, |_, reply| match reply {
             b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.imported += 1,
@@ -171,9 +201,11 @@ impl Target {
                 let target = self.connection.address.to_string();
                 return Err(ImportError::Changed(target, "was restarted"));
             }
-            self.summary.notes.insert("the target was restarted meanwhile");
+            self.summary.notes.insert("the target was restarted meanwhile".into());
         } else if now.evicted_keys() != self.at_start.evicted_keys() {
-            self.summary.notes.insert("the target is full, and has evicted keys to make room");
+            self.summary
+                .notes
+                .insert("the target is full, and has evicted keys to make room".into());
         }
         Ok(())
     }

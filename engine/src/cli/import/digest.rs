@@ -1,0 +1,65 @@
+//! A checksum of the keys that one pass over a server has read, independent of their order.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// Keys that expire this long after the start of the import share one sum, which bounds memory.
+const HORIZON_SECONDS: i64 = 7 * 86_400;
+
+/// Sums by the second in which keys expire: a key that expires between two passes is no change.
+pub(super) struct Digest {
+    sums: BTreeMap<i64, u64>,
+    horizon: i64,
+}
+
+impl Digest {
+    /// Times are in milliseconds since 1970. Digests that are compared have the same `start`.
+    pub(super) fn new(start: i64) -> Self {
+        Self { sums: BTreeMap::new(), horizon: start / 1000 + HORIZON_SECONDS }
+    }
+
+    pub(super) fn add(&mut self, key_and_value: impl Hash, expiry: Option<i64>) {
+        let second = expiry.map_or(i64::MAX, |at| self.horizon.min(at / 1000));
+        let sum = self.sums.entry(second).or_default();
+        *sum = sum.wrapping_add(hash(key_and_value));
+    }
+
+    /// Whether both have the same keys, of those that have not expired by `now`.
+    pub(super) fn matches(&self, other: &Self, now: i64) -> bool {
+        // The clock of the source may be a little ahead.
+        let live = |digest: &Self| {
+            let sums = digest.sums.range(now / 1000 + 2..);
+            sums.fold(0_u64, |total, (_, sum)| total.wrapping_add(*sum))
+        };
+        live(self) == live(other)
+    }
+}
+
+/// The same for equal values within one process.
+pub(super) fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn digest(keys: &[(&str, Option<i64>)]) -> Digest {
+        let mut digest = Digest::new(0);
+        for (key, expiry) in keys {
+            digest.add(key, *expiry);
+        }
+        digest
+    }
+
+    #[test]
+    fn order_and_expired_keys_make_no_difference() {
+        let first = digest(&[("a", None), ("b", Some(5000)), ("c", Some(i64::MAX))]);
+        let second = digest(&[("c", Some(i64::MAX)), ("a", None)]);
+        assert!(first.matches(&second, 5000));
+        assert!(!first.matches(&second, 1000), "b was deleted before its time");
+        assert!(!first.matches(&digest(&[("a", None)]), 5000));
+    }
+}

@@ -1,0 +1,70 @@
+//! Sources that change, that are stale, or that are a Piccolo.
+
+use super::*;
+use crate::harness::Cluster;
+
+#[test]
+#[ignore = "needs redis-server"]
+fn writes_to_the_source_are_reported_unless_the_copy_has_them() {
+    // Database 0 has been read when the import stalls in database 1.
+    for (writes, flags, code, words) in [
+        ("INCR n; INCR n", &[][..], 1, "took 2 writes meanwhile, so the copy differs"),
+        ("LMOVE l l LEFT RIGHT", &["--partial"], 1, "meanwhile, so the copy differs"),
+        ("DEL n; SAVE", &[], 1, "took writes meanwhile"),
+        ("EXPIRE n 5000", &[], 1, "took 1 write meanwhile"),
+        ("SELECT 7; SET new 1", &[], 1, "took 1 write meanwhile"),
+        ("INCR n", &["--allow-stale"], 0, "took 1 write meanwhile: the copy may lack"),
+        ("SET n 1", &[], 0, "a second read found the copied keys equal"),
+        ("SAVE", &[], 0, "imported 243 keys"),
+    ] {
+        let (mut redis, node) = too_much();
+        redis.tell("SWAPDB 0 1; SET n 1; RPUSH l a b c; SET session x EX 9000");
+        let mut command = import(&redis.url(), &node);
+        command.args(flags);
+        let mut import = Process::start("import", command, &redis.folder);
+        import.wait_for_output("waiting");
+        redis.tell(writes);
+        assert_eq!(node.connect().call(&["CONFIG", "SET", "maxmemory", "1gb"]), Reply::ok());
+        let (status, said) = (import.wait(HANG_LIMIT), import.printed());
+        assert!(status.code() == Some(code) && said.contains(words), "{writes}: {status}: {said}");
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_replica_without_its_master_is_refused_unless_stale_keys_are_allowed() {
+    let (mut redis, node) = (RedisServer::start(""), node(&[]));
+    redis.tell(&format!("SET k v; REPLICAOF 127.0.0.1 {}", ports::free()));
+    says(import(&redis.url(), &node).arg("--partial"), 1, "has lost its master");
+    assert_eq!(size(&node), 0);
+    says(import(&redis.url(), &node).arg("--allow-stale"), 0, "has lost its master");
+    assert_eq!(size(&node), 1);
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn every_database_of_a_cluster_goes_back_to_redis() {
+    let cluster = Cluster::start("export", 2, &["--replicas", "1"]);
+    let mut ours = cluster.nodes[0].connect();
+    let databases = ["0", "1", "2", "3", "4", "5", "6", "16", "31"];
+    for database in databases {
+        assert_eq!(ours.call(&["SELECT", database]), Reply::ok());
+        assert_eq!(ours.call(&["SET", &format!("k{database}"), "v", "EX", "9000"]), Reply::ok());
+    }
+    let members: Vec<String> = (0..1200).map(|member| member.to_string()).collect();
+    let add = ["SADD", "set"].into_iter().chain(members.iter().map(String::as_str));
+    assert_eq!(ours.call(&add.collect::<Vec<_>>()), Reply::Integer(1200));
+    let source = format!("redis://{}", cluster.nodes[0].client);
+    for (flags, code, words) in
+        [("--databases 32", 0, "imported 10 keys"), ("", 1, "left out 1 key of database 16")]
+    {
+        let mut redis = RedisServer::start(flags);
+        says(Command::new(piccolo()).args(["import", &source, "--to", &redis.url()]), code, words);
+        for database in databases.iter().take(if code == 0 { 9 } else { 7 }) {
+            redis.tell(&format!("SELECT {database}"));
+            let ttl = redis.client.call(&["TTL", &format!("k{database}")]);
+            assert!(matches!(ttl, Reply::Integer(1..)), "database {database}: {ttl:?}");
+        }
+    }
+    says(&mut import(&source, &cluster.nodes[1]), 2, "nodes of one cluster");
+}
