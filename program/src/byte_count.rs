@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A number of bytes, written plainly or with a suffix: `k`, `m` or `g` of 1024 each, with a `b`
-/// behind it or not.
+/// A number of bytes, written plainly or with a suffix: `k`, `m`, `g` or `t`, powers of 1024, also
+/// written as `gb`, `Gi` or `GiB`. With a suffix it may have a fraction, which is rounded down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteCount(pub u64);
 
@@ -23,19 +23,29 @@ impl FromStr for ByteCount {
     type Err = BadByteCount;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let digits = text.trim_end_matches(|last: char| !last.is_ascii_digit());
-        let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-            "" => 0,
-            "k" | "kb" => 10,
-            "m" | "mb" => 20,
-            "g" | "gb" => 30,
+        let number = text.trim_end_matches(|last: char| !last.is_ascii_digit());
+        let shift = match text[number.len()..].trim_start().to_ascii_lowercase().as_bytes() {
+            [] => 0,
+            [unit] | [unit, b'b' | b'i'] | [unit, b'i', b'b'] => match unit {
+                b'k' => 10,
+                b'm' => 20,
+                b'g' => 30,
+                b't' => 40,
+                _ => return Err(BadByteCount::Malformed),
+            },
             _ => return Err(BadByteCount::Malformed),
         };
-        if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        let (whole, fraction) =
+            number.split_once('.').filter(|_| shift > 0).unwrap_or((number, "0"));
+        let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+        if !is_digits(whole) || !is_digits(fraction) {
             return Err(BadByteCount::Malformed);
         }
-        let bytes = digits.parse::<u64>().ok().and_then(|count| count.checked_mul(1 << shift));
-        bytes.map(Self).ok_or(BadByteCount::TooMany)
+        // Less than one unit, so adding it cannot overflow.
+        let digits = fraction.bytes().rev().map(|digit| u64::from(digit - b'0'));
+        let part = digits.fold(0, |rest, digit| ((digit << shift) + rest) / 10);
+        let bytes = whole.parse::<u64>().ok().and_then(|count| count.checked_mul(1 << shift));
+        bytes.map(|bytes| Self(bytes + part)).ok_or(BadByteCount::TooMany)
     }
 }
 
@@ -75,6 +85,20 @@ mod tests {
     }
 
     #[test]
+    fn byte_counts_may_be_written_as_status_and_kubernetes_write_them() {
+        for (text, bytes) in [
+            ("4GiB", 4 << 30),
+            ("4Gi", 4 << 30),
+            ("1.5g", 3 << 29),
+            ("31.25 MiB", 125 << 18),
+            ("0.1k", 102),
+            ("2t", 2 << 40),
+        ] {
+            assert_eq!(text.parse(), Ok(ByteCount(bytes)), "{text}");
+        }
+    }
+
+    #[test]
     fn what_is_no_byte_count_is_refused() {
         for text in [
             "",
@@ -82,10 +106,13 @@ mod tests {
             "kb",
             "-1",
             "+1",
-            "1.5g",
-            "10 mb",
+            "1.5",
+            ".5g",
+            "1.g",
+            "1,5g",
+            "1.2.3g",
             "10b",
-            "10mib",
+            "10mbi",
             "10m\u{e4}",
             "1k1",
             "99999999999999999999",

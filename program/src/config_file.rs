@@ -14,6 +14,17 @@ use crate::exit::one_line;
 /// would hurt if `--config` named the wrong file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// Settings of `redis.conf` that have another name here.
+const REDIS_NAMES: [(&str, &str); 7] = [
+    ("appendfsync", "sync"),
+    ("appendonly", "data-dir"),
+    ("bind", "client"),
+    ("dir", "data-dir"),
+    ("maxclients", "clients-max"),
+    ("maxmemory-policy", "evict"),
+    ("port", "client"),
+];
+
 /// Why a configuration file was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FileError {
@@ -145,9 +156,14 @@ pub fn scalar(value: &Value) -> Option<String> {
 
 fn unknown(file: &Path, key: &str, known: &[String], program: &str) -> FileError {
     let plain = key.replace('_', "-").to_lowercase();
-    let similar = known.iter().find(|word| {
-        **word == plain || plain.len() > 2 && (word.starts_with(&plain) || plain.starts_with(*word))
-    });
+    let renamed = REDIS_NAMES.iter().find(|(theirs, _)| *theirs == plain).map(|(_, ours)| *ours);
+    let joined = plain.replace('-', "");
+    let is_same =
+        |word: &&String| Some(word.as_str()) == renamed || word.replace('-', "") == joined;
+    let is_similar = |word: &&String| {
+        plain.len() > 2 && (word.starts_with(&plain) || plain.starts_with(word.as_str()))
+    };
+    let similar = known.iter().find(is_same).or_else(|| known.iter().find(is_similar));
     FileError::UnknownKey {
         file: file.to_owned(),
         key: key.into(),

@@ -56,6 +56,31 @@ fn a_key_is_replaced_under_traffic_and_strangers_stay_outside() {
     }
 }
 
+/// The steps of the guide: stop all nodes, and start them on their directories with the key.
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_cluster_with_data_directories_is_given_a_key_and_keeps_its_data() {
+    let data = folder("keys-data");
+    let mut cluster = Cluster::start_with("keys-added", 3, &[], |node| {
+        let directory = data.join(&node.name);
+        node.add_flags(["--data-dir", directory.to_str().unwrap()]);
+    });
+    let keys: Vec<String> = (0..500).map(|at| format!("key:{at}")).collect();
+    let sets: Vec<_> = keys.iter().map(|key| ["SET", key, key]).collect();
+    assert!(cluster.nodes[0].connect().call_all(&sets).iter().all(|reply| *reply == Reply::ok()));
+    cluster.nodes.iter_mut().for_each(Node::stop);
+    let file = key_file("keys-added-key", NEW);
+    for node in &mut cluster.nodes {
+        node.add_flags(["--cluster-key", file.to_str().unwrap()]);
+        node.start();
+    }
+    cluster.settle();
+    let gets: Vec<_> = keys.iter().map(|key| ["GET", key]).collect();
+    let values: Vec<_> = keys.iter().map(|key| Reply::bulk(key.as_bytes())).collect();
+    assert!(cluster.nodes[2].connect().call_all(&gets) == values, "keys are lost");
+    a_stranger_stays_outside(&cluster);
+}
+
 fn a_stranger_stays_outside(cluster: &Cluster) {
     let old = key_file("keys-old", OLD);
     let flags = ["--join", &cluster.seeds(), "--cluster-key", old.to_str().unwrap()];

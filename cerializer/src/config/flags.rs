@@ -10,8 +10,6 @@ use piccolo_program::byte_count::ByteCount;
 use piccolo_program::manual::Manual;
 use piccolo_program::value::{address, level, whole};
 
-use super::value::byte_count;
-
 /// REST and JSON in front of Piccolo
 #[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
 #[command(name = "cerializer", version)]
@@ -54,7 +52,6 @@ pub struct Settings {
     pub node_password: Option<String>,
     /// Bytes of a value at most [default: 64m]
     #[arg(long, env = "CERIALIZER_BODY_BYTES_MAX", value_name = "BYTES")]
-    #[arg(value_parser = byte_count)]
     pub body_bytes_max: Option<ByteCount>,
     /// HTTP connections at most [default: 10000]
     #[arg(long, env = "CERIALIZER_CONNECTIONS_MAX", value_name = "N")]

@@ -8,7 +8,6 @@ pub mod error;
 pub mod file;
 pub mod flags;
 mod print;
-mod value;
 mod verify;
 
 use std::net::SocketAddr;

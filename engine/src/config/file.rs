@@ -116,6 +116,20 @@ mod tests {
     }
 
     #[test]
+    fn a_key_of_redis_is_answered_with_its_name_here() {
+        for (theirs, ours) in [
+            ("maxmemory", "max-memory"),
+            ("maxmemory-policy", "evict"),
+            ("maxclients", "clients-max"),
+            ("loglevel", "log-level"),
+            ("dir", "data-dir"),
+        ] {
+            let message = refusal(&format!("{theirs} = 1"));
+            assert!(message.ends_with(&format!("did you mean \"{ours}\"?")), "{message}");
+        }
+    }
+
+    #[test]
     fn a_value_is_refused_in_the_words_of_its_flag() {
         let message = refusal("shards = 'many'");
         assert!(

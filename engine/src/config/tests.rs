@@ -369,7 +369,7 @@ fn clap_is_heard_in_one_line() {
         told("--client nowhere"),
         "invalid value 'nowhere' for '--client <ADDR>': write HOST:PORT, such as 127.0.0.1:7380"
     );
-    assert!(told("--max-memory 10mib").ends_with("such as 1048576, 512m or 4g"));
+    assert!(told("--max-memory 10mbit").ends_with("such as 1048576, 512m or 4g"));
     let typo = told("--clent 127.0.0.1:1");
     assert!(typo.starts_with("unexpected argument '--clent' found"), "{typo}");
     assert!(typo.contains("'--client'") && !typo.contains('\n'), "{typo}");
