@@ -58,14 +58,25 @@ pub fn line(
         return Err(Problem::bad_request(detail));
     }
     let example = r#"{"key":"k","value":"v"}, one on each line (curl -d joins lines, -T does not)"#;
-    let mut item: Item<'_> = json::parse(text, example)?;
-    if item.op.is_some() || item.if_exists.is_some() || item.if_version.is_some() {
-        return Err(Problem::bad_request("op and conditions are for /v1/batch"));
+    let line: StringLine<'_> = json::parse(text, example)?;
+    if line.r#type.is_some_and(|name| name.0 != "string") {
+        let detail = "type: write string with a value, or hash, list, set or zset with elements";
+        return Err(Problem::bad_request(detail));
     }
-    // An export tells versions, but only a node can give one.
-    item.version = None;
-    item.op = Some(Verb::Put);
-    item.if_exists = keep_existing.then_some(false);
+    let item = Item {
+        op: Some(Verb::Put),
+        key: line.key,
+        value: line.value,
+        encoding: line.encoding,
+        content_type: line.content_type,
+        content_encoding: line.content_encoding,
+        ttl_ms: line.ttl_ms,
+        expires_at_ms: line.expires_at_ms,
+        by: None,
+        version: None,
+        if_version: None,
+        if_exists: keep_existing.then_some(false),
+    };
     item.operation(database).map_err(Problem::bad_request)
 }
 
@@ -94,6 +105,24 @@ pub(super) fn expiry(at_ms: Option<i64>, ttl_ms: Option<u64>) -> Result<Option<E
 struct Batch<'a> {
     #[serde(borrow)]
     ops: AtMost<Item<'a>, BATCH_ITEMS_MAX>,
+}
+
+/// A line of an import that is no collection.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+struct StringLine<'a> {
+    #[serde(borrow)]
+    key: Binary<'a>,
+    value: Option<&'a RawValue>,
+    r#type: Option<Str<'a>>,
+    encoding: Option<Encoding>,
+    content_type: Option<Binary<'a>>,
+    content_encoding: Option<Binary<'a>>,
+    ttl_ms: Option<u64>,
+    expires_at_ms: Option<i64>,
+    /// An export has versions, but only a node can assign one.
+    #[serde(rename = "version")]
+    _version: Option<Str<'a>>,
 }
 
 /// An operation takes the fields that it understands out of this; one that is left is an error.
@@ -242,6 +271,35 @@ mod tests {
         };
         assert!(is_taken(0, 1) && is_taken(BATCH_ITEMS_MAX, 1) && is_taken(1, KEY_BYTES_MAX));
         assert!(!is_taken(BATCH_ITEMS_MAX + 1, 1) && !is_taken(1, KEY_BYTES_MAX + 1));
+    }
+
+    #[test]
+    fn a_line_may_name_the_type_string() {
+        let of = |text: &'static str| line(Database::FIRST, text.as_bytes(), false);
+        let plain = of(r#"{"key":"k","value":"v"}"#).unwrap();
+        assert_eq!(of(r#"{"key":"k","value":"v","type":"string"}"#), Ok(plain));
+    }
+
+    #[test]
+    fn a_bad_line_is_told_its_cause_and_no_field_of_a_batch() {
+        for (text, cause) in [
+            (r#"{"key":"u","type":"hash","elements":[["a","b"]],}"#, "trailing comma at column 49"),
+            (r#"{"key":"u","type":"set","elements":["a", ]}"#, "trailing comma"),
+            (r#"{"key":"u","type":"set","elements":["a"]"#, "EOF while parsing"),
+            (r#"{"key":"u","type":"hash","value":"v"}"#, "with elements"),
+            (r#"{"key":"k","value":"v","ttl":5}"#, "unknown field `ttl`"),
+        ] {
+            let said = format!("{:?}", line(Database::FIRST, text.as_bytes(), false).unwrap_err());
+            assert!(said.contains(cause) && !said.contains("`op`"), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_batch_that_is_too_long_is_told_to_split() {
+        let ops = vec![serde_json::json!({"op": "delete", "key": "k"}); BATCH_ITEMS_MAX + 1];
+        let text = serde_json::json!({ "ops": ops }).to_string();
+        let said = format!("{:?}", batch(Database::FIRST, text.as_bytes()).unwrap_err());
+        assert!(said.contains("more than 1000 items: split the batch"), "{said}");
     }
 
     proptest! {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::base64;
@@ -16,6 +16,9 @@ pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Characters of the parser's message at most: it quotes what it has found.
 const MESSAGE_CHARS_MAX: usize = 300;
+
+/// How the error of [`AtMost`] begins.
+const TOO_MANY: &str = "more than";
 
 /// What `text` says.
 ///
@@ -31,14 +34,36 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T,
         (_, Err(error)) => format!("byte {} is not UTF-8", error.valid_up_to()),
         (_, Ok(text)) => match serde_json::from_str(text) {
             Ok(parsed) => return Ok(parsed),
-            Err(error) => {
-                // An import counts its lines itself, and each of them is the parser's first.
-                let why = error.to_string().replace(" at line 1 column ", " at column ");
-                format!("{why:.MESSAGE_CHARS_MAX$}; write JSON such as {example}")
-            }
+            Err(error) => explain(text, error, example),
         },
     };
     Err(Problem::new(Kind::BadRequest, detail))
+}
+
+fn explain(text: &str, error: serde_json::Error, example: &str) -> String {
+    // The parser stops at the first unexpected field, but broken syntax is the cause to name.
+    let syntax = error.is_data().then(|| serde_json::from_str::<IgnoredAny>(text).err());
+    let error = syntax.flatten().unwrap_or(error);
+    let why = if error.is_syntax() && is_at_trailing_comma(text, &error) {
+        format!("trailing comma at line {} column {}", error.line(), error.column())
+    } else {
+        error.to_string()
+    };
+    if let Some((limit, _)) = why.split_once(" at line ").filter(|_| why.starts_with(TOO_MANY)) {
+        return format!("{limit}: split the batch, command or line into smaller ones");
+    }
+    // An import counts its lines itself, and each of them is the parser's first.
+    let why = why.replace(" at line 1 column ", " at column ");
+    format!("{why:.MESSAGE_CHARS_MAX$}; write JSON such as {example}")
+}
+
+fn is_at_trailing_comma(text: &str, error: &serde_json::Error) -> bool {
+    let lines_before = text.split_inclusive('\n').take(error.line().saturating_sub(1));
+    let end = lines_before.map(str::len).sum::<usize>() + error.column();
+    matches!(
+        text.as_bytes().get(..end),
+        Some([before @ .., b'}' | b']']) if before.trim_ascii_end().ends_with(b",")
+    )
 }
 
 /// Whether `text` begins an array, which serde would take for the fields of an object.
@@ -159,7 +184,7 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for AtMostVisitor<T,
         let mut all = Vec::new();
         while let Some(item) = items.next_element()? {
             if all.len() == N {
-                return Err(A::Error::custom(format!("more than {N} items")));
+                return Err(A::Error::custom(format!("{TOO_MANY} {N} items")));
             }
             all.push(item);
         }

@@ -183,7 +183,7 @@ impl Cluster {
             let told = node.call(Lane::Led, Key::NONE, Slot::default(), Op::Topology);
             let told = tokio::time::timeout(TOPOLOGY_LIMIT, told).await;
             if told.is_err() {
-                node.complain("no answer in time: is it the client port of a node (--client)?");
+                node.complain_of_silence("no answer in time");
             }
             match told.unwrap_or(Err(Failure::Timeout)) {
                 Ok(answer @ Answer::Topology(_)) => return Ok(answer),

@@ -12,6 +12,7 @@ use super::answer::{Answer, Failure};
 use super::channel::{Channel, Endpoint};
 use super::lane::Lane;
 use super::redis;
+use super::socket::NO_GREETING;
 use super::stream::Stream;
 use crate::key::Key;
 
@@ -38,6 +39,8 @@ pub struct Node {
     failed: RefCell<Option<(u64, Failure)>>,
     idle: RefCell<Vec<Stream>>,
     retired: Cell<bool>,
+    /// Whether it has ever greeted, which proves that its address is right.
+    has_greeted: Cell<bool>,
     /// What the log was told since it last answered.
     told: RefCell<Vec<String>>,
 }
@@ -66,6 +69,7 @@ impl Node {
             failed: RefCell::new(None),
             idle: RefCell::new(Vec::new()),
             retired: Cell::new(false),
+            has_greeted: Cell::new(false),
             told: RefCell::default(),
         })
     }
@@ -130,6 +134,7 @@ impl Node {
                 if self.retired.get() {
                     channel.retire();
                 }
+                self.has_greeted.set(true);
                 *self.failed.borrow_mut() = None;
                 *lane.channel.borrow_mut() = Some(channel.clone());
                 Ok(channel)
@@ -242,9 +247,51 @@ impl Node {
         }
     }
 
+    /// Logs a timeout with its likely cause.
+    pub(super) fn complain_of_silence(&self, what: &str) {
+        self.complain(&self.with_cause(what));
+    }
+
+    fn with_cause(&self, timeout: &str) -> String {
+        if self.has_greeted.get() {
+            format!("{timeout}: the node is busy, paused or unreachable")
+        } else {
+            format!("{timeout}: is it the client port of a node (--client)?")
+        }
+    }
+
     fn remember(&self, failure: Failure) -> Failure {
+        let failure = match failure {
+            Failure::Connect(why) if why == NO_GREETING => Failure::Connect(self.with_cause(&why)),
+            other => other,
+        };
         self.complain(&failure.to_string());
         *self.failed.borrow_mut() = Some((self.endpoint.clock.millis(), failure.clone()));
         failure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::Clock;
+
+    #[test]
+    fn only_a_node_that_never_greeted_is_suspected_of_a_wrong_port() {
+        for has_greeted in [false, true] {
+            let node = Node::new(Endpoint {
+                address: "127.0.0.1:1".to_owned(),
+                password: None,
+                requests_max: 1,
+                node_timeout: REST,
+                clock: Clock::start(),
+            });
+            node.has_greeted.set(has_greeted);
+            node.complain_of_silence("no answer in time");
+            node.remember(Failure::Connect(NO_GREETING.to_owned()));
+            let told = node.told.take();
+            let suspects: Vec<_> = told.iter().map(|text| text.contains("client port")).collect();
+            assert_eq!(suspects, [!has_greeted; 2], "{told:?}");
+        }
     }
 }

@@ -28,6 +28,9 @@ pub struct Socket {
     pub buffer: BytesMut,
 }
 
+/// Why a connection failed that was not welcomed within [`CONNECT_LIMIT`].
+pub(super) const NO_GREETING: &str = "it did not greet in time";
+
 impl Socket {
     /// Connects and waits for the welcome. With `pieces` long values come in pieces.
     ///
@@ -42,10 +45,8 @@ impl Socket {
         let password = password.unwrap_or_default().as_bytes().to_vec();
         let greeting = Greeting { password, name: "cerializer".to_owned(), pieces };
         let greeted = Self::greet(address, Conversation::new(greeting));
-        tokio::time::timeout(CONNECT_LIMIT, greeted).await.unwrap_or_else(|_| {
-            let why = "it did not greet in time: is it the client port of a node (--client)?";
-            Err(Failure::Connect(why.to_owned()))
-        })
+        let greeted = tokio::time::timeout(CONNECT_LIMIT, greeted).await;
+        greeted.unwrap_or_else(|_| Err(Failure::Connect(NO_GREETING.to_owned())))
     }
 
     async fn greet(address: &str, conversation: Conversation) -> Result<Self, Failure> {
