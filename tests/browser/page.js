@@ -92,6 +92,28 @@ async function showsThreeMembersAndTheirLoad(page) {
   await sees(page, "#disk", /wellLog[\d.]+\sMiB/);
 }
 
+async function showsNoRateOfANodeWithoutClients(page) {
+  const row = page.locator("#members tr", { hasText: "node-3" });
+  await sees(row, "[data-label='Client ops/s']", /^-$/);
+}
+
+// A tab without a stored state is told of a member whose name sorts first.
+async function keepsColoursWhenAMemberIsAdded(page) {
+  const colours = (of) => of.locator("#members button.member", { hasText: "node-" })
+    .locator(".swatch").evaluateAll((all) => all.map((swatch) => swatch.style.background));
+  const tab = await page.context().newPage();
+  await tab.route("**/v1/cluster/members", async (route) => {
+    const members = await (await route.fetch()).json();
+    await route.fulfill({ json: [{ ...members[0], name: "anna" }, ...members] });
+  });
+  await tab.goto(url(2));
+  await sees(tab, "#members", "anna");
+  assert.deepEqual(await colours(tab), await colours(page));
+  assert.equal(new Set(await colours(page)).size, 3);
+  await tab.unrouteAll({ behavior: "ignoreErrors" });
+  await tab.close();
+}
+
 async function findsKeysAndShowsThemAsText(page) {
   for (const key of ["<img src=x> & 100% +\u00e9#", "user:1000"]) {
     await type(page, "Where is this key?", key);
@@ -142,6 +164,8 @@ async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
   cluster.killNode(3);
   await sees(page, "#members tr", /node-3.*dead/);
   await sees(page, "#verdict", /DEGRADED\s*node-3 is dead/);
+  const row = await page.locator("#members tr", { hasText: "node-3" }).innerText();
+  assert.doesNotMatch(row, /\u2192/);
   await sees(page, ":focus[aria-pressed=true]", "node-2");
   await page.keyboard.press("Enter");
   await photograph(page, "dark", "dark", 1280);
@@ -176,6 +200,8 @@ async function photograph(page, name, colorScheme, width) {
 const STEPS = [
   asksForTheTokenOnceInEachTab,
   showsThreeMembersAndTheirLoad,
+  showsNoRateOfANodeWithoutClients,
+  keepsColoursWhenAMemberIsAdded,
   findsKeysAndShowsThemAsText,
   showsSlowCommandsWithoutTheirWords,
   noOtherSiteChangesAnything,

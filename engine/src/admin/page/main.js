@@ -1,7 +1,7 @@
 // Asks the node once a second, and does what the operator says.
 
-/* global byId, drawDatabases, drawDisk, drawHealth, drawHistory, drawLoad, drawLocated,
-   drawMembers, drawMoves, drawRing, drawVerdict, latestOf, prose, show, sum */
+/* global assignColours, byId, drawDatabases, drawDisk, drawHealth, drawHistory, drawLoad,
+   drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, latestOf, prose, show, sum */
 
 const ASK_EVERY_MILLIS = 1_000;
 const PATIENCE_MILLIS = 5_000;
@@ -67,6 +67,7 @@ function remember(seen) {
   page.samples = page.samples.filter((sample) => at - sample.at < HISTORY_MILLIS);
   page.samples.push({ at, rate, p50: worst("p50_micros"), p99: worst("p99_micros") });
   page.seen = seen;
+  assignColours(seen.members.map(({ name }) => name));
   if (!seen.members.some(({ name }) => name === page.chosen)) page.chosen = null;
 }
 

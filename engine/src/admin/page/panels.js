@@ -16,6 +16,9 @@ const toneOf = (state) => TONES[state] ?? "warn";
 const badge = (state) =>
   html("span", { class: `state ${toneOf(state)}` }, `${SIGNS[toneOf(state)]} ${state}`);
 
+/** @type {(member: MemberStatus) => boolean} */
+const isDown = ({ state }) => state === "dead" || state === "stopped";
+
 /** @type {(state: State, texts: string[]) => void} */
 function drawVerdict(state, texts) {
   document.title = `${state} - Piccolo`;
@@ -56,10 +59,11 @@ function drawMembers({ cluster, members, present, next }, chosen) {
   const row = (member) => {
     const node = cluster.nodes.find(({ name }) => name === member.name);
     const [now, then] = [present, next].map((of) => percent(shareOf(ledBy(of, member.name))));
-    const share = now === then ? now : `${now} \u2192 ${then}`;
+    // The ring keeps a place for a member that is down, but no slot moves there.
+    const share = now === then || isDown(member) ? now : `${now} \u2192 ${then}`;
     return [nameCell(member, chosen), stateCell(member), share, ...(node ? nodeCells(node) : [])];
   };
-  const heads = ["Node", "State", "Share", "Keys", "Memory", "Ops/s", "p99", "Clients"];
+  const heads = ["Node", "State", "Share", "Keys", "Memory", "Client ops/s", "p99", "Clients"];
   show("members", tableParts(heads, members.map(row)));
 }
 
@@ -82,12 +86,12 @@ function nodeCells({ keys, memory_used_bytes: used, memory_limit_bytes: limit, l
   const held = [count(keys), limit ? `${bytes(used)} of ${bytes(limit)}` : bytes(used)];
   if (!load) return held;
   const { commands_per_second: rate, p99_micros: p99, connections } = load;
-  return [...held, count(rate), latency(p99), count(connections)];
+  return [...held, rate || connections ? count(rate) : "-", latency(p99), count(connections)];
 }
 
 /** @type {(seen: Survey, chosen: string | null, located: Located | null) => void} */
 function drawRing(seen, chosen, located) {
-  const live = seen.members.filter(({ state }) => !["dead", "stopped"].includes(state));
+  const live = seen.members.filter((member) => !isDown(member));
   show("ring", ringPicture(seen, chosen ? [chosen] : live.map(({ name }) => name), located?.slot));
 }
 

@@ -1,7 +1,7 @@
 // The ring, and lines over time.
 
 /* global ago, count, html, latestOf, sum, svg */
-/* exported chart, colourOf, ledBy, ringPicture, shareOf */
+/* exported assignColours, chart, colourOf, ledBy, ringPicture, shareOf */
 
 const SLOTS = 16384;
 // Told apart with each kind of colour blindness (source: Okabe and Ito).
@@ -11,15 +11,27 @@ const CHART_MILLIS_MIN = 30_000;
 // Samples further apart are not joined: nothing is known of the time between them.
 const GAP_MILLIS = 5_000;
 
-// By first sight, so that nobody's colour changes when another joins.
-/** @type {Map<string, string>} */
-const colours = new Map();
+// The index of each member's colour. It is stored, so that it outlasts a reload.
+/** @type {Map<string, number>} */
+const colours = new Map(JSON.parse(sessionStorage.getItem("colours") ?? "[]"));
 
 /** @type {(name: string) => string} */
-function colourOf(name) {
-  const colour = colours.get(name) ?? COLOURS[colours.size % COLOURS.length];
-  colours.set(name, colour);
-  return colour;
+const colourOf = (name) => COLOURS[colours.get(name) ?? 0];
+
+// A member keeps its colour. A new one takes the first free colour from where its name points, so
+// that other tabs and the pages of other nodes mostly agree: "db2" points at the second.
+/** @type {(names: string[]) => void} */
+function assignColours(names) {
+  for (const name of colours.keys()) if (!names.includes(name)) colours.delete(name);
+  const added = names.filter((name) => !colours.has(name));
+  for (const name of new Set([...added.filter((one) => /\d$/.test(one)), ...added])) {
+    const number = name.match(/\d{1,6}$/)?.[0] ?? sum([...name], (sign) => sign.charCodeAt(0));
+    const first = Number(number) + COLOURS.length - 1;
+    const choices = COLOURS.map((_, step) => (first + step) % COLOURS.length);
+    const taken = [...colours.values()];
+    colours.set(name, choices.find((index) => !taken.includes(index)) ?? choices[0]);
+  }
+  sessionStorage.setItem("colours", JSON.stringify([...colours]));
 }
 
 /** @type {(ranges: SlotRangeStatus[], name: string) => SlotRangeStatus[]} */

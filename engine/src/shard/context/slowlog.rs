@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 use piccolo_schema::time::UnixMillis;
 
+use crate::command::native::NAMES;
 use crate::measures::counters::Counters;
 use crate::measures::slow::{SharedSlowlog, SlowEntry};
 use crate::resp::{Reply, number};
@@ -27,6 +28,17 @@ const WORDS_MAX: usize = 8;
 /// What is told in place of a password, as Redis does.
 const REDACTED: &[u8] = b"(redacted)";
 
+/// Commands about all keys, and the internal command that does their work in one slot or shard.
+const SWEEP_NAMES: [(&str, &str); 7] = [
+    ("dbsize", "SLOT.COUNT"),
+    ("flushall", "SLOT.CLEARALL"),
+    ("flushdb", "SLOT.CLEAR"),
+    ("info", "SHARD.KEYSPACE"),
+    ("keys", "SLOT.KEYS"),
+    ("randomkey", "SLOT.RANDOM"),
+    ("scan", "SLOT.SCAN"),
+];
+
 /// A turn that took long.
 #[derive(Debug)]
 struct SlowTurn {
@@ -38,7 +50,7 @@ struct SlowTurn {
 
 impl SlowTurn {
     fn shown(&self) -> SlowEntry {
-        let name = self.last.words.first().map(|name| name.escape_ascii().to_string());
+        let name = self.last.words.first().map(Vec::as_slice).map(public_name);
         SlowEntry {
             id: self.id,
             unix_millis: self.at.0,
@@ -209,6 +221,13 @@ impl Slowlog {
     }
 }
 
+/// The name under which users know a command: nodes forward some under internal names.
+fn public_name(name: &[u8]) -> String {
+    let mut internal = NAMES.iter().chain(&SWEEP_NAMES);
+    let found = internal.find(|(_, internal)| internal.as_bytes() == name);
+    found.map_or_else(|| name.escape_ascii().to_string(), |(public, _)| public.to_uppercase())
+}
+
 /// The words of a command that may have been cut off: what there is of them, but no password.
 fn words_of(command: &[u8]) -> Vec<Vec<u8>> {
     let mut words = plain_words_of(command);
@@ -281,6 +300,15 @@ mod tests {
         assert_eq!(words(b"*3\r\n$3\r\nSET\r\n$1"), ["SET"]);
         assert_eq!(words(b"GET  k\r\nGET l\r\n"), ["GET", "k"]);
         assert_eq!(words(b""), [""; 0]);
+    }
+
+    #[test]
+    fn internal_commands_are_shown_by_their_public_names() {
+        let shown = |line: &str| {
+            let last = Sent { words: words_of(line.as_bytes()), ..Sent::default() };
+            SlowTurn { id: 0, at: UnixMillis(0), micros: 0, last }.shown().command
+        };
+        assert_eq!(["n.set k v", "SLOT.COUNT", "get k"].map(shown), ["SET", "DBSIZE", "get"]);
     }
 
     #[test]
