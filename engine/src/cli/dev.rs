@@ -7,7 +7,7 @@ mod cargo;
 mod child;
 mod events;
 mod group;
-mod input;
+pub(super) mod input;
 mod node;
 mod plan;
 mod ports;

@@ -1,10 +1,13 @@
 //! `piccolo top`: what each node does, live.
 
+mod keyboard;
+
 use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
 
+use self::keyboard::Keyboard;
 use super::deadline::pause;
 use super::error::CliError;
 use super::moves::described;
@@ -31,7 +34,7 @@ pub struct TopFlags {
     #[arg(short = 'd', long, value_name = "SECONDS", default_value_t = 1,
           value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub interval: u64,
-    /// End after so many screens [default: at Ctrl-C]
+    /// End after so many screens [default: at q or Ctrl-C]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub count: Option<u64>,
 }
@@ -43,10 +46,13 @@ pub struct TopFlags {
 /// If no node can be asked at first, or a screen cannot be written. A later silence is shown.
 pub fn run(flags: &TopFlags, in_place: bool, out: &mut dyn Write) -> Result<(), CliError> {
     let mut survey = Ok(Survey::ask(&flags.ask)?);
+    let is_interactive = in_place && flags.ask.output == Output::Table;
+    let keyboard = is_interactive.then(Keyboard::open).flatten();
+    let keys = if keyboard.is_some() { "q or Ctrl-C" } else { "Ctrl-C" };
     for screen in 1.. {
         match flags.ask.output {
             Output::Json => write_line(&survey, out),
-            Output::Table if in_place => redraw(&survey, screen == 1, out),
+            Output::Table if in_place => redraw(&survey, screen == 1, keys, out),
             Output::Table => draw(&survey, false, out),
         }
         .and_then(|()| out.flush())
@@ -54,7 +60,12 @@ pub fn run(flags: &TopFlags, in_place: bool, out: &mut dyn Write) -> Result<(), 
         if flags.count == Some(screen) {
             break;
         }
-        pause(Duration::from_secs(flags.interval));
+        let interval = Duration::from_secs(flags.interval);
+        match &keyboard {
+            Some(keyboard) if keyboard.quits_within(interval) => break,
+            Some(_) => {}
+            None => pause(interval),
+        }
         survey = Survey::ask(&flags.ask);
     }
     Ok(())
@@ -67,12 +78,17 @@ fn write_line(survey: &Result<Survey, CliError>, out: &mut dyn Write) -> io::Res
     }
 }
 
-fn redraw(survey: &Result<Survey, CliError>, first: bool, out: &mut dyn Write) -> io::Result<()> {
+fn redraw(
+    survey: &Result<Survey, CliError>,
+    first: bool,
+    keys: &str,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let mut screen = Vec::new();
     draw(survey, terminal::is_coloured(), &mut screen)?;
     let lines = String::from_utf8_lossy(&screen).replace('\n', END_LINE);
     let clear = if first { CLEAR_SCREEN } else { "" };
-    write!(out, "{clear}{HOME}{lines}Ctrl-C ends it.{END_LINE}{CLEAR_BELOW}")
+    write!(out, "{clear}{HOME}{lines}{keys} ends it.{END_LINE}{CLEAR_BELOW}")
 }
 
 fn draw(survey: &Result<Survey, CliError>, coloured: bool, out: &mut dyn Write) -> io::Result<()> {

@@ -113,7 +113,7 @@ impl Read for Terminal {
 
 /// Whether the process with this `/proc/PID/stat` is in the foreground, or has no controlling
 /// terminal (source: `pgrp` and `tpgid` in proc_pid_stat(5)).
-fn may_read_terminal(stat: &str) -> bool {
+pub(in crate::cli) fn may_read_terminal(stat: &str) -> bool {
     let after_name = stat.rsplit(')').next().unwrap_or_default();
     let fields: Vec<&str> = after_name.split_whitespace().collect();
     matches!(fields[..], [_, _, group, _, _, foreground, ..] if [group, "-1"].contains(&foreground))
