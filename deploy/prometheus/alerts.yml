@@ -1,5 +1,5 @@
-# What to wake somebody for. Each tells what to do; the numbers are explained in
-# docs/guide/metrics.md.
+# Severity critical: commands fail or data is lost, so page somebody. Severity warning: every key is
+# served, but somebody has to act. docs/guide/metrics.md explains the metrics.
 
 groups:
   - name: piccolo
@@ -8,54 +8,97 @@ groups:
       - alert: PiccoloSilent
         expr: absent(piccolo_uptime_seconds)
         for: 1m
+        labels: {severity: critical}
         annotations:
           summary: "No node answers Prometheus: all are gone, or it cannot reach them"
-      # Who is dead for the others is scraped no more: see PiccoloCopiesMissing.
-      - alert: PiccoloUnseen
-        expr: up{job="piccolo"} == 0
-        for: 5m
+      # Also once its replicas are made again: after an outage the cluster would wait for it.
+      - alert: PiccoloNodeDead
+        expr: max by (job) (piccolo_cluster_members{state="dead"}) > 0
+        for: 1m
+        labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus, and no node calls it dead"
+          summary: "Dead nodes: {{ $value }}. Start them again, or see `piccolo remove`"
+      # Prometheus keeps the last list of a discovery URL that is down, and so a dead node may stay
+      # a target. This fires only if fewer nodes answer than the cluster counts as running.
+      - alert: PiccoloUnseen
+        expr: >-
+          up{job="piccolo"} == 0
+          unless on (job) sum by (job) (up) >= max by (job) (
+            sum by (job, instance) (piccolo_cluster_members{state!~"dead|stopped|left"}))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus: see `piccolo status`"
       - alert: PiccoloKeysLost
         expr: increase(piccolo_slots_lost_total[10m]) > 0
+        labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} began slots anew, empty: their only copy is gone"
       - alert: PiccoloNoMajority
         expr: piccolo_slots_without_majority > 0
         for: 1m
+        labels: {severity: critical}
         annotations:
           summary: "Keys are not served: start the dead nodes again, or see `piccolo recover`"
       - alert: PiccoloNoLeader
         expr: piccolo_slots_unrouted + piccolo_slots_led_by_the_dead > 0
         for: 30s
+        labels: {severity: critical}
         annotations:
           summary: "Commands wait for a leader: `piccolo status` says why"
+      # A failover may cause a few. Three minutes of them are an outage.
+      - alert: PiccoloCommandsUnserved
+        expr: sum by (job, instance) (rate(piccolo_commands_total{result="unserved"}[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} get CLUSTERDOWN or UNKNOWN: see its log"
+      - alert: PiccoloSlow
+        expr: >-
+          histogram_quantile(0.99,
+            sum by (job, instance, le) (rate(piccolo_command_duration_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 latency at {{ $labels.instance }} is above 100 ms: see SLOWLOG GET"
       - alert: PiccoloCopiesMissing
         expr: piccolo_slots_short_of_copies > 0
         for: 5m
+        labels: {severity: warning}
         annotations:
-          summary: "A node is missing: one more crash may stop slots, and two lose keys"
+          summary: "Slots lack replicas: one more crash may stop slots, and two lose keys"
       - alert: PiccoloAlmostFull
         expr: >-
           piccolo_memory_used_bytes / (piccolo_memory_limit_bytes > 0) > 0.9
           unless piccolo_memory_evicts == 1
         for: 5m
+        labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} soon refuses writes: add a node, or raise --max-memory"
+      # The databases 16 to 31 are never evicted, whatever --evict says. This is 90 % of the room.
+      - alert: PiccoloDatabaseAlmostFull
+        expr: piccolo_database_room_bytes < piccolo_database_bytes / 9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Database {{ $labels.database }} soon has no room: raise --max-memory"
       # A cache that is full is well. One in which keys hardly stay is of little use.
       - alert: PiccoloCacheTooSmall
         expr: piccolo_keys / (rate(piccolo_evicted_keys_total[10m]) > 0) < 600
         for: 15m
+        labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} evicts keys within 10 minutes: raise --max-memory"
       - alert: PiccoloDiskTrouble
         expr: piccolo_log_state > 0
         for: 1m
+        labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} holds writes up: see `piccolo status`"
       - alert: PiccoloMovesPaused
         expr: piccolo_migration_paused == 1
         for: 1h
+        labels: {severity: warning}
         annotations:
           summary: "Slots wait to move, until `piccolo moves resume`"
   - name: cerializer
@@ -63,5 +106,6 @@ groups:
       - alert: CerializerDown
         expr: up{job="cerializer"} == 0
         for: 1m
+        labels: {severity: critical}
         annotations:
           summary: "The REST gateway {{ $labels.instance }} does not answer: start it again"

@@ -1,4 +1,4 @@
-# Proves the alerts for what is gone: `promtool test rules deploy/prometheus/alerts_test.yml`.
+# Tests the alerts: `promtool test rules deploy/prometheus/alerts_test.yml`.
 
 rule_files:
   - alerts.yml
@@ -27,23 +27,24 @@ tests:
       - eval_time: 7m
         alertname: PiccoloSilent
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: critical}
+            exp_annotations:
               summary: "No node answers Prometheus: all are gone, or it cannot reach them"
       - eval_time: 7m
         alertname: CerializerDown
         exp_alerts:
-          - exp_labels: {job: cerializer, instance: "127.0.0.1:8080"}
+          - exp_labels: {severity: critical, job: cerializer, instance: "127.0.0.1:8080"}
             exp_annotations:
               summary: "The REST gateway 127.0.0.1:8080 does not answer: start it again"
       - eval_time: 11m
         alertname: PiccoloUnseen
         exp_alerts:
-          - exp_labels: {job: piccolo, instance: a}
+          - exp_labels: {severity: warning, job: piccolo, instance: a}
             exp_annotations:
-              summary: "a does not answer Prometheus, and no node calls it dead"
-          - exp_labels: {job: piccolo, instance: b}
+              summary: "a does not answer Prometheus: see `piccolo status`"
+          - exp_labels: {severity: warning, job: piccolo, instance: b}
             exp_annotations:
-              summary: "b does not answer Prometheus, and no node calls it dead"
+              summary: "b does not answer Prometheus: see `piccolo status`"
 
   # No target was ever found, and nobody runs a gateway.
   - interval: 1m
@@ -52,7 +53,8 @@ tests:
       - eval_time: 2m
         alertname: PiccoloSilent
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: critical}
+            exp_annotations:
               summary: "No node answers Prometheus: all are gone, or it cannot reach them"
       - {eval_time: 10m, alertname: CerializerDown}
 
@@ -79,13 +81,13 @@ tests:
       - eval_time: 10m
         alertname: PiccoloAlmostFull
         exp_alerts:
-          - exp_labels: {instance: a}
+          - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a soon refuses writes: add a node, or raise --max-memory"
       - eval_time: 40m
         alertname: PiccoloCacheTooSmall
         exp_alerts:
-          - exp_labels: {instance: c}
+          - exp_labels: {severity: warning, instance: c}
             exp_annotations:
               summary: "c evicts keys within 10 minutes: raise --max-memory"
   - interval: 1m
@@ -96,6 +98,86 @@ tests:
       - eval_time: 3m
         alertname: PiccoloDiskTrouble
         exp_alerts:
-          - exp_labels: {instance: b}
+          - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               summary: "The disk of b holds writes up: see `piccolo status`"
+
+  # b is dead from the third minute on, and stays a target since it is a discovery URL. From minute
+  # 20 on Prometheus cannot reach c either, which the cluster counts as alive.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="piccolo", instance="a"}', values: 1x30}
+      - {series: 'up{job="piccolo", instance="b"}', values: 1x2 0x27}
+      - {series: 'up{job="piccolo", instance="c"}', values: 1x19 0x10}
+      - series: piccolo_cluster_members{job="piccolo", instance="a", state="alive"}
+        values: 3x2 2x27
+      - series: piccolo_cluster_members{job="piccolo", instance="a", state="dead"}
+        values: 0x2 1x27
+      - series: piccolo_cluster_members{job="piccolo", instance="c", state="dead"}
+        values: 0x2 1x16 stale
+    alert_rule_test:
+      - {eval_time: 2m, alertname: PiccoloNodeDead}
+      - eval_time: 15m
+        alertname: PiccoloNodeDead
+        exp_alerts:
+          - exp_labels: {severity: warning, job: piccolo}
+            exp_annotations:
+              summary: "Dead nodes: 1. Start them again, or see `piccolo remove`"
+      - {eval_time: 15m, alertname: PiccoloUnseen}
+      - eval_time: 28m
+        alertname: PiccoloUnseen
+        exp_alerts:
+          - exp_labels: {severity: warning, job: piccolo, instance: b}
+            exp_annotations:
+              summary: "b does not answer Prometheus: see `piccolo status`"
+          - exp_labels: {severity: warning, job: piccolo, instance: c}
+            exp_annotations:
+              summary: "c does not answer Prometheus: see `piccolo status`"
+
+  # Database 16 has no room left on a node that evicts, 17 has half of it, 18 has no limit.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_memory_evicts{instance="a"}', values: 1x5}
+      - {series: 'piccolo_database_bytes{instance="a", database="16"}', values: 100x5}
+      - {series: 'piccolo_database_bytes{instance="b", database="17"}', values: 100x5}
+      - {series: 'piccolo_database_bytes{instance="c", database="18"}', values: 100x5}
+      - {series: 'piccolo_database_room_bytes{instance="a", database="16"}', values: 0x5}
+      - {series: 'piccolo_database_room_bytes{instance="b", database="17"}', values: 100x5}
+      - {series: 'piccolo_database_room_bytes{instance="c", database="18"}', values: Inf Inf Inf}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: PiccoloDatabaseAlmostFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, database: "16"}
+            exp_annotations:
+              summary: "Database 16 soon has no room: raise --max-memory"
+
+  # a fails commands all the time and is slow; b fails a few in one failover and is fast.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_commands_total{instance="a", result="unserved"}', values: 0+5x20}
+      - {series: 'piccolo_commands_total{instance="b", result="unserved"}', values: 0x3 50x16}
+      - {series: 'piccolo_commands_total{instance="b", result="error"}', values: 0+5x20}
+      - series: piccolo_command_duration_seconds_bucket{instance="a", le="0.1"}
+        values: 0+95x20
+      - series: piccolo_command_duration_seconds_bucket{instance="a", le="1"}
+        values: 0+100x20
+      - series: piccolo_command_duration_seconds_bucket{instance="a", le="+Inf"}
+        values: 0+100x20
+      - series: piccolo_command_duration_seconds_bucket{instance="b", le="0.1"}
+        values: 0+100x20
+      - series: piccolo_command_duration_seconds_bucket{instance="b", le="+Inf"}
+        values: 0+100x20
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: PiccoloCommandsUnserved
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "Clients of a get CLUSTERDOWN or UNKNOWN: see its log"
+      - eval_time: 15m
+        alertname: PiccoloSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "The p99 latency at a is above 100 ms: see SLOWLOG GET"

@@ -105,6 +105,17 @@ fn somebody_is_woken_when_all_are_gone() {
     run_well(Command::new("promtool").args(["test", "rules"]).arg(tests));
 }
 
+#[test]
+fn every_alert_has_a_severity_and_a_line_in_the_guide() {
+    let rules = include_str!("../../deploy/prometheus/alerts.yml");
+    let guide = include_str!("../../docs/guide/operating.md");
+    for rule in rules.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        assert!(rule.contains("severity: "), "{name} has no severity");
+        assert!(guide.contains(&format!("| `{name}` |")), "operating.md lacks {name}");
+    }
+}
+
 fn names(text: &str) -> BTreeSet<String> {
     text.split(' ').map(str::to_owned).collect()
 }
