@@ -17,7 +17,8 @@ x-node: &node
     test: [CMD, piccolo, status, --check]
     interval: 5s
     start_period: 2m
-  restart: unless-stopped
+  # A node that exits with 0 was told to leave or shut down, and must not come back by itself.
+  restart: on-failure
   # Longer than --drain.
   stop_grace_period: 45s
 

@@ -30,9 +30,11 @@ spec:
   selector: {matchLabels: {app: piccolo}}
   serviceName: piccolo-nodes
   replicas: 3
-  # They start together, since none gets ready alone. Updates go one pod at a time all the same.
+  # They start together, since none gets ready alone.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # With Parallel, a RollingUpdate deletes a pod while one with a lower number is down, which costs
+  # the quorum. The script rolling-restart beside this file waits for a healthy cluster instead.
+  updateStrategy: {type: OnDelete}
   template:
     metadata: {labels: {app: piccolo}}
     spec:
@@ -65,7 +67,7 @@ spec:
             - name: PICCOLO_REQUIREPASS
               valueFrom: {secretKeyRef: {name: piccolo, key: password}}
           resources: {requests: {cpu: "1", memory: 2Gi}}
-          # An update goes on once this node has its copies again, however long that takes.
+          # The pod is ready once this node has its replicas again, however long that takes.
           startupProbe:
             httpGet: {path: /readyz, port: 7381}
             periodSeconds: 2
@@ -82,6 +84,7 @@ spec:
             - {name: secret, mountPath: /etc/piccolo}
       volumes:
         - {name: secret, secret: {secretName: piccolo, defaultMode: 0440}}
+  # Immutable: docs/guide/installing.md says how to enlarge the volumes.
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -65,7 +65,8 @@ def use(run, install):
     does("cerializer starts", "systemctl enable --now cerializer")
     read = "curl -s http://127.0.0.1:8080/v1/kv/greeting"
     soon("REST has the key", read, "hello")
-    does("it reloads", "systemctl reload piccolo")
+    does("it reloads without procps", "rm -f /bin/kill; systemctl reload piccolo")
+    soon("the node gets the signal", "journalctl -u piccolo", "SIGHUP")
     does("it is killed", "systemctl kill --signal=KILL piccolo")
     soon("it is started again", "systemctl show -p NRestarts piccolo", "NRestarts=1")
     soon("with its keys", read, "hello")

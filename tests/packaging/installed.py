@@ -52,6 +52,8 @@ def packages(folder):
     owner = shell("stat -c '%U %a' /var/lib/piccolo")
     checks.holds("the data directory is the node's alone", owner == "piccolo 700")
     checks.holds("no unit is enabled", not any(Path("/etc/systemd/system").iterdir()))
+    read = "perl -e 'do q(/etc/needrestart/conf.d/piccolo.conf); print %{$nrconf{override_rc}}'"
+    checks.holds("needrestart leaves the node alone", re.search(r"piccolo.*\)0$", shell(read)))
     for name in PROGRAMS:
         manuals(name)
     use(PACKAGED_UNITS)

@@ -30,6 +30,7 @@ mod histories;
 mod idle;
 mod import;
 mod keys;
+mod kubernetes;
 mod loadgen;
 mod long_values;
 mod membership;
