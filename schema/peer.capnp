@@ -106,6 +106,17 @@ struct Route {
   leader @3 :Id;           # zero: nobody known
 }
 
+# No replica sends term 0. With term 0, `append` and `ack` are the question and the answer of a roll
+# call (feature bit 7; engine/src/shard/maintenance/roll_call/words.rs), and their fields mean:
+#
+#   append.prev.term       0: which copy of the slot do you hold? 1: may I delete my copy on disk?
+#   append.prev.seq        with the former, the digest of the asker's list of members
+#   append.committed.seq   the number of the question; `changes` is empty
+#   ack.config             the number of the question that it answers
+#   ack.epoch              0: no copy, 1: on disk only, 2: as follower, 3: as leader; 4: you may
+#   era, ack.last*         where that copy stands
+#
+# A node without the bit answers with an ordinary `ack` or `absent`.
 struct SlotMessage {
   slot @0 :UInt16;
   term @1 :UInt32;         # of the sender; in a refusal too
