@@ -128,7 +128,7 @@ impl Exec {
         mut whole: impl FnMut(&Queued) -> Option<Spanning>,
     ) -> Self {
         let mut replies = vec![Vec::new(); queue.len()];
-        let mut steps = VecDeque::new();
+        let (mut steps, mut censuses) = (VecDeque::new(), Vec::new());
         let mut units: BTreeMap<Slot, Vec<usize>> = BTreeMap::new();
         for (place, reply) in local {
             replies[place] = reply;
@@ -140,6 +140,10 @@ impl Exec {
             if let Some(slot) = queued.slot {
                 units.entry(slot).or_default().push(place);
             } else if let Some(task) = whole(queued) {
+                if matches!(task, Spanning::Census(_)) {
+                    censuses.push(Step::Whole(place, Box::new(task)));
+                    continue;
+                }
                 if !units.is_empty() {
                     steps.push_back(Step::Units(std::mem::take(&mut units)));
                 }
@@ -156,6 +160,8 @@ impl Exec {
         if single.is_none() && !watched.is_empty() {
             steps.push_front(Step::Check);
         }
+        // INFO counts keys last: in its place it would split a transaction that is atomic.
+        steps.extend(censuses);
         Self {
             queue,
             watched,

@@ -73,3 +73,17 @@ fn older_nodes_are_not_asked() {
     cluster.shard(C).control(Control::Members(Arc::new(members)));
     assert_eq!(keyspace(&mut cluster, client), ["piccolo_uncounted_slots:16384"]);
 }
+
+#[test]
+fn info_does_not_split_a_transaction() {
+    let (mut cluster, _) = with_keys();
+    let (client, other) = (cluster.client(C), cluster.client(A));
+    cluster.pause(requests(C, A));
+    for words in [&["MULTI"][..], &["INCR", "k"], &["INFO"], &["INCR", "k"], &["EXEC"]] {
+        cluster.send(client, words);
+    }
+    cluster.pass_one(requests(C, A));
+    cluster.send(other, &["GET", "k"]);
+    assert_eq!(cluster.finish(other), b"$1\r\n3\r\n");
+    assert!(lines(&cluster.finish(client)).contains(&COUNTED[0].to_owned()));
+}
