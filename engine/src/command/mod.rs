@@ -36,6 +36,7 @@ pub(crate) mod sweep_options;
 mod table;
 #[cfg(test)]
 mod tests;
+mod time;
 
 pub(crate) use failure::Failure;
 pub use missing::missing;

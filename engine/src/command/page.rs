@@ -95,7 +95,7 @@ const NOTES: &[(&str, &str)] = &[
     ("sort", "The patterns of `BY` and `GET` stay in the slot of the key. `ALPHA` compares bytes."),
     ("sort_ro", "As `SORT`."),
     ("srandmember", REPEATS),
-    ("time", "Of this node, in whole milliseconds."),
+    ("time", "Of this node. A connection never gets the same microsecond twice."),
     ("wait", "At once: 1 with three copies, as each write answered is on a majority of them."),
     ("waitaof", "Answers at once with `--sync always`, and is refused without."),
     ("watch", "A key that is not there may be set and deleted again unseen."),

@@ -29,6 +29,11 @@ impl Clock {
     }
 }
 
+/// The time since 1970.
+pub(super) fn wall_time() -> Duration {
+    read(ClockId::Realtime)
+}
+
 /// The time by which a script is ended in the middle of a turn.
 pub(super) fn running_time() -> Duration {
     read(ClockId::Monotonic)

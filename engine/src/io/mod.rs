@@ -187,6 +187,7 @@ impl Crew<'_> {
         shard.set_doors(Doors { clients_max: config.clients_max, open: config.is_open() });
         shard.set_leader_wait(config.leader_wait);
         shard.set_move_budget(config.moves);
+        shard.set_wall_clock(clock::wall_time);
         shard.set_script_time(ScriptTime {
             max: config.script_time_max,
             clock: Some(clock::running_time),

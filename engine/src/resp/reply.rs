@@ -232,9 +232,14 @@ impl<'a> Reply<'a> {
 
     /// A time in seconds and microseconds.
     pub fn time(&mut self, UnixMillis(wall): UnixMillis) {
+        self.time_micros(wall * 1000);
+    }
+
+    /// The same, from microseconds since 1970.
+    pub fn time_micros(&mut self, micros: u64) {
         self.array(2);
-        self.bulk((wall / 1000).to_string().as_bytes());
-        self.bulk((wall % 1000 * 1000).to_string().as_bytes());
+        self.bulk((micros / 1_000_000).to_string().as_bytes());
+        self.bulk((micros % 1_000_000).to_string().as_bytes());
     }
 
     /// A reply already written, by another shard or node, in the same version of the protocol.

@@ -126,6 +126,12 @@ impl Shard {
         self.slots.scripts.timer.time = time;
     }
 
+    /// Gives TIME a clock that returns the time since 1970. Without one, TIME counts microseconds
+    /// from the millisecond of the turn.
+    pub fn set_wall_clock(&mut self, clock: fn() -> std::time::Duration) {
+        self.slots.scripts.time.clock = Some(clock);
+    }
+
     /// Says what moves may take of the node: as [`MoveBudget::SLOTS_EACH`] unless said.
     pub fn set_move_budget(&mut self, budget: MoveBudget) {
         self.maintenance.moves.queue.limit(budget, self.around.context.shards);

@@ -152,3 +152,29 @@ fn a_first_key_that_is_drawn_is_told_the_way_out() {
     assert!(set("r").contains("depends on chance"));
     assert_eq!(set("{r}"), "$-1\n");
 }
+
+#[test]
+fn a_limiter_that_names_requests_by_time_limits_a_pipeline() {
+    let limiter = "EVAL \"if redis.call('zcard', KEYS[1]) >= 10 then return 0 end \
+        local t = redis.call('time') \
+        redis.call('zadd', KEYS[1], t[1], t[1] .. '.' .. t[2]) return 1\" 1 limit\n";
+    assert_eq!(told(&limiter.repeat(50)).0, ":1\n".repeat(10) + &":0\n".repeat(40));
+}
+
+#[test]
+fn time_never_repeats_in_a_pipeline_a_transaction_or_a_script() {
+    let script = "EVAL \"return {redis.call('time'), redis.call('time')}\"";
+    let said = told(&format!("TIME\nTIME\nMULTI\nTIME\nTIME\nEXEC\n{script} 0\n{script} 1 k\n")).0;
+    let micros = said.split("1700000000\n").skip(1).map(|rest| rest.lines().nth(1).unwrap());
+    assert_eq!(micros.collect::<Vec<_>>(), ["0", "1", "2", "3", "4", "5", "6", "7"]);
+}
+
+#[test]
+fn a_stream_id_is_not_older_than_the_time_that_its_script_has_read() {
+    let mut node = Node::new(None);
+    node.shard.set_wall_clock(|| Duration::from_micros(1_700_000_000_003_456));
+    let script =
+        "EVAL \"return {redis.call('time')[2], redis.call('xadd', 's', '*', 1, 1)}\" 1 s\n";
+    let said = node.told(&script.repeat(2)).0;
+    assert_eq!(said, "*2\n$3\n999\n$15\n1700000000000-0\n*2\n$4\n3456\n$15\n1700000000003-0\n");
+}

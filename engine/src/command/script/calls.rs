@@ -12,6 +12,7 @@ use super::timer::Timer;
 use crate::command::bad_argument::BadArgument;
 use crate::command::in_slot;
 use crate::command::spec::{Command, Flags, Place, Refuse, SessionCommand};
+use crate::command::time::TimeSource;
 use crate::command::{databases, missing, registry};
 use crate::keyspace::Keyspace;
 use crate::measures::scripts::ScriptGauges;
@@ -92,6 +93,7 @@ pub(super) struct Reach<'a, 'k> {
     pub(super) keyspace: &'a mut Keyspace<'k>,
     pub(super) terms: Terms,
     pub(super) timer: &'a mut Timer,
+    pub(super) time: &'a TimeSource,
     pub(super) draws: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
     /// Of the slot before the first write of this script, or of another of its transaction.
@@ -167,7 +169,7 @@ impl Reach<'_, '_> {
             }
             (Place::Session(C::Ping), 1) => reply.status("PONG"),
             (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
-            (Place::Session(C::Time), _) => reply.time(self.keyspace.now()),
+            (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
             (Place::Session(C::Select), _) => {
                 self.keyspace.select(databases::beside(self.keyspace.database(), args.get(1))?);
                 reply.ok();

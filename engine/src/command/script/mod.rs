@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::time::Moment;
+use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_script::{Input, Machine};
 
+use super::time::TimeSource;
 use crate::keyspace::Keyspace;
 use crate::measures::scripts::ScriptGauges;
 use crate::resp::{Args, Reply, number};
@@ -29,6 +30,10 @@ const OFF: &str = "ERR scripts are turned off: a node was started with --script-
 pub(crate) struct Scripts {
     pub(crate) texts: Texts,
     pub(crate) timer: Timer,
+    /// Answers TIME, inside scripts and outside.
+    pub(crate) time: TimeSource,
+    /// Whether a script has run in this execution.
+    has_run: bool,
     /// Counts how often chance was needed, from a number that differs between shards.
     pub(super) draws: u64,
     /// Made for the first script.
@@ -81,9 +86,15 @@ impl Scripts {
     }
 
     /// Ends an execution, whose scripts share their limits. Returns how long they have run.
+    ///
+    /// Advances `now` to what their TIME has seen, so that the next execution is not behind it.
     #[inline]
-    pub(crate) fn conclude(&mut self) -> Duration {
-        self.bytes_before = None;
+    pub(crate) fn conclude(&mut self, now: &mut UnixMillis) -> Duration {
+        if !self.has_run {
+            return Duration::ZERO;
+        }
+        (self.has_run, self.bytes_before) = (false, None);
+        *now = self.time.take_reached().max(*now);
         self.timer.restart()
     }
 
@@ -98,6 +109,7 @@ impl Scripts {
         reply: &mut Reply<'_>,
     ) -> Option<Slot> {
         let database = keyspace.database();
+        self.has_run = true;
         self.gauges.set_running(true);
         let outcome = self.write_reply(text, args, terms, keyspace, reply.resp3());
         self.gauges.set_running(false);
@@ -122,7 +134,7 @@ impl Scripts {
         keyspace: &mut Keyspace<'_>,
         resp3: bool,
     ) -> Result<Option<Slot>, String> {
-        let Self { timer, draws, machine, gauges, buffers, bytes_before, reply, .. } = self;
+        let Self { timer, time, draws, machine, gauges, buffers, bytes_before, reply, .. } = self;
         let keys = declared_keys(args.get(2), args.len())?;
         let script = started(machine, draws, timer)?.load(text)?;
         let (terms, word) = (terms.under(script.header)?, |index| args.get(index));
@@ -133,6 +145,7 @@ impl Scripts {
             keyspace,
             terms,
             timer,
+            time,
             draws,
             gauges,
             bytes_before,

@@ -117,7 +117,7 @@ impl Clients {
         } else if slot.is_none() {
             let (only_reads, reply) =
                 (!call.command.is_write(), &mut Reply::new(&mut answer, session.resp3));
-            slot = slots.run_to_first_key(&around.context, text, &call.args, only_reads, reply);
+            slot = slots.run_to_first_key(&mut around.context, text, &call.args, only_reads, reply);
             // Its client has named no slot that it could be sent on for.
             door = Door::Client;
         }

@@ -64,7 +64,9 @@ impl Dialogue<'_> {
                     Door::Client => reply.error(DISABLED),
                 }
             }
-            SessionCommand::Time => reply.time(self.around.context.now.wall),
+            SessionCommand::Time => {
+                self.slots.scripts.time.write(self.around.context.now.wall, reply)
+            }
             _ => reply.error("ERR Command not allowed inside a transaction"),
         }
     }

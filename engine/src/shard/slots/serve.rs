@@ -164,7 +164,7 @@ impl Slots {
             Execution { slot, body, refusal, has_databases, spans: &mut spans, scripts }
                 .run(kind, keyspace, reply);
         });
-        self.allowance.spend_time(self.scripts.conclude());
+        self.allowance.spend_time(self.scripts.conclude(&mut around.context.now.wall));
         self.scratch.keep_spans(spans);
         awaited
     }
@@ -183,14 +183,14 @@ impl Slots {
             scripts.run(text, args, terms, keyspace, reply);
         });
         debug_assert!(awaited.is_none(), "it is not plain");
-        self.allowance.spend_time(self.scripts.conclude());
+        self.allowance.spend_time(self.scripts.conclude(&mut around.context.now.wall));
     }
 
     /// Runs a script that declares no keys, up to its first one, whose slot is returned: it has
     /// done nothing yet, and begins anew there. If it uses none, it has replied.
     pub(crate) fn run_to_first_key(
         &mut self,
-        context: &Context,
+        context: &mut Context,
         text: &[u8],
         args: &Args<'_>,
         only_reads: bool,
@@ -200,7 +200,7 @@ impl Slots {
         let mut keyspace =
             Keyspace::new(&mut nothing, context.hasher, context.now.wall, Version::ZERO, None);
         let slot = self.scripts.run(text, args, terms, &mut keyspace, reply);
-        self.allowance.spend_time(self.scripts.conclude());
+        self.allowance.spend_time(self.scripts.conclude(&mut context.now.wall));
         slot
     }
 
