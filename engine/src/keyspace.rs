@@ -4,6 +4,7 @@
 mod bulk;
 mod changes;
 mod collections;
+mod undo;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
@@ -16,6 +17,7 @@ use crate::store::record::{Patch, Record};
 use crate::store::{Entry, HELD_BYTES_MIN, KeyHasher, Policy, Tables};
 
 pub use changes::Changes;
+pub(crate) use undo::UndoLog;
 
 /// A key with its hash, computed once per command.
 #[derive(Clone, Copy, Debug)]
@@ -53,11 +55,12 @@ pub struct Keyspace<'a> {
     /// Where `lookups` is put aside while what runs does not only read.
     lookups_paused: Option<&'a mut Lookups>,
     value_bytes_max: usize,
+    /// One that counts uses while the undo log records; [`Self::policy`] has the true one.
     policy: Policy,
     takes_collections: bool,
     lender: Option<&'a Lender>,
     /// Nearly always `None`, which costs nothing to drop.
-    cleared: Option<Vec<Tables>>,
+    undo: Option<Box<UndoLog>>,
 }
 
 impl<'a> Keyspace<'a> {
@@ -85,7 +88,7 @@ impl<'a> Keyspace<'a> {
             policy: Policy::Refuse,
             takes_collections: true,
             lender: None,
-            cleared: None,
+            undo: None,
         }
     }
 
@@ -189,11 +192,6 @@ impl<'a> Keyspace<'a> {
         self.expired
     }
 
-    /// What is evicted when memory is full.
-    pub fn policy(&self) -> Policy {
-        self.policy
-    }
-
     /// How often the live entry under `key` was used of late, 3 at most; asking is no use.
     pub fn uses(&mut self, key: Key<'_>) -> Option<u8> {
         self.expire(key);
@@ -259,7 +257,7 @@ impl<'a> Keyspace<'a> {
         expires: Option<UnixMillis>,
     ) {
         if self.policy.counts_uses() {
-            self.count_use(key);
+            self.prepare_put(key);
         }
         let entry = Entry {
             key: key.bytes,
@@ -280,7 +278,15 @@ impl<'a> Keyspace<'a> {
     /// Not in line with what every node does.
     #[inline(never)]
     fn count_use(&mut self, key: Key<'_>) {
-        self.tables.open.count_use(key.hash, key.bytes);
+        if self.policy().counts_uses() {
+            self.tables.open.count_use(key.hash, key.bytes);
+        }
+    }
+
+    #[inline(never)]
+    fn prepare_put(&mut self, key: Key<'_>) {
+        self.count_use(key);
+        self.save(key);
     }
 
     #[cold]
@@ -298,6 +304,7 @@ impl<'a> Keyspace<'a> {
     /// Writes an entry, with the metadata of the live one under `key` if there is one.
     pub fn put_value(&mut self, key: Key<'_>, value: &[u8], expires: Option<UnixMillis>) {
         self.expire(key);
+        self.save(key);
         self.tables.open.put_value(key.hash, key.bytes, value, expires, self.version);
         self.changed_as_stored(key);
     }
@@ -307,6 +314,7 @@ impl<'a> Keyspace<'a> {
     pub fn patch(&mut self, key: Key<'_>, offset: usize, bytes: &[u8]) {
         let old = self.look(key).map(|entry| entry.expires);
         let (expires, version) = (old.flatten(), self.version);
+        self.save_range(key, offset..offset + bytes.len());
         self.tables
             .open
             .patch(key.hash, &Patch { key: key.bytes, offset, bytes, expires, version });
@@ -321,6 +329,7 @@ impl<'a> Keyspace<'a> {
     pub fn set_expires(&mut self, key: Key<'_>, expires: Option<UnixMillis>) -> bool {
         let there = self.look(key).is_some();
         if there {
+            self.save_range(key, 0..0);
             self.tables.open.set_expires(key.hash, key.bytes, expires, self.version);
             self.changed_in_part(key, 0..0);
         }
@@ -352,6 +361,12 @@ impl<'a> Keyspace<'a> {
     }
 
     fn remove_stored(&mut self, key: Key<'_>) {
+        self.save(key);
+        self.remove_saved(key);
+    }
+
+    /// Removes an entry that the undo log knows already.
+    fn remove_saved(&mut self, key: Key<'_>) {
         self.tables.open.remove(key.hash, key.bytes);
         self.changed(key.hash, &Record::Delete(key.bytes));
     }

@@ -39,6 +39,12 @@ impl From<Bytes> for Long {
     }
 }
 
+impl From<Long> for Bytes {
+    fn from(long: Long) -> Self {
+        long.bytes
+    }
+}
+
 impl Deref for Long {
     type Target = [u8];
 

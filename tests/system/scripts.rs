@@ -1,6 +1,8 @@
 //! Scripts and databases on real nodes.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
 use std::time::Duration;
 
 use piccolo_client::{Database, Options};
@@ -12,6 +14,7 @@ use crate::harness::{Client, Cluster, HANG_LIMIT, Node, Reply, cpu, until};
 /// CPU time within which a script with a limit of 100 ms is stopped.
 const CPU_MAX: Duration = Duration::from_secs(10);
 const TIME: &str = "ran longer than";
+const UNDONE: &str = "(--script-time-max). It has changed nothing";
 const MEMORY: &str = "more than 64 MiB";
 /// Either, by how fast the machine is.
 const ENDED: &str = "Script ended";
@@ -24,7 +27,7 @@ const WILD: &[(&str, &str)] = &[
     ("while 1 do coroutine.resume(coroutine.create(function() while 1 do end end)) end", TIME),
     ("table.sort({1, 2}, function() while true do end end)", TIME),
     ("return ('a'):rep(99):find(('a*'):rep(20) .. 'b')", TIME),
-    ("while true do redis.call('incr', KEYS[1]) end", "What it wrote stays"),
+    ("while true do redis.call('incr', KEYS[1]) end", UNDONE),
     ("return ('a'):rep(2^22):find(('a'):rep(2^21) .. 'b', 1, true)", "pattern is too long"),
     ("return ('x'):rep(2^29)", MEMORY),
     ("while true do pcall(string.rep, 'x', 2^29) end", MEMORY),
@@ -37,7 +40,11 @@ const WILD: &[(&str, &str)] = &[
         "local k = 'k' for i = 1, 9 do redis.call('setrange', k, 2^25, 'x') k = '{k}' .. i end",
         "128 MiB",
     ),
-    ("local t = {} for i = 1, 9 do t[i] = redis.call('getrange', 'k', i, -1) end", ENDED),
+    (
+        "redis.call('setrange', 'k', 2^25, 'x') \
+        local t = {} for i = 1, 9 do t[i] = redis.call('getrange', 'k', i, -1) end",
+        ENDED,
+    ),
     ("local function f() return 1 + f() end return f()", "stack overflow"),
     ("return setmetatable({}, {__index = function(t, k) return t[k] end}).x", "stack overflow"),
     ("local t = {} t[1] = t return cjson.encode(t)", "excessive nesting"),
@@ -87,7 +94,7 @@ fn wild_scripts_are_ended_and_told_why() {
     let long = long.map(|part| format!("return {}x", part.repeat(55_000)));
     let long = long.iter().map(|text| (text.as_str(), "Error compiling"));
     for (script, why) in WILD.iter().copied().chain(long) {
-        let may_time_out = [TIME, ENDED, "What it wrote stays", "stack overflow"].contains(&why);
+        let may_time_out = [TIME, ENDED, UNDONE, "stack overflow"].contains(&why);
         let reply = if may_time_out {
             client.call(&["EVAL", script, "1", "k"])
         } else {
@@ -141,6 +148,30 @@ fn script_kill_at_another_shard_ends_a_script_that_has_not_written() {
         killer.call(&["SCRIPT", "KILL"]).error().map_or(Ok(()), |text| Err(text.to_owned()))
     });
     assert!(runner.receive().unwrap().text().contains("killed by user"));
+}
+
+#[test]
+fn script_kill_undoes_a_script_that_has_written() {
+    let node = Node::alone("scripts-kill-writer", &["--script-time-max", "60000"]);
+    let mut runner = selected(&node, "0");
+    // One at each shard, since the shard that runs the script answers nobody.
+    let killers = [selected(&node, "0"), selected(&node, "0")];
+    let is_killed = &AtomicBool::new(false);
+    let script = "while true do redis.call('incr', KEYS[1]) end";
+    runner.send(&command(&["EVAL", script, "1", "k"])).unwrap();
+    thread::scope(|scope| {
+        for mut killer in killers {
+            scope.spawn(move || {
+                until(HANG_LIMIT, "it is killed", || {
+                    let reply = killer.call(&["SCRIPT", "KILL"]);
+                    is_killed.fetch_or(reply == Reply::ok(), Relaxed);
+                    if is_killed.load(Relaxed) { Ok(()) } else { Err(reply.text()) }
+                });
+            });
+        }
+    });
+    assert!(runner.receive().unwrap().text().contains("killed by user"));
+    assert_eq!(runner.call(&["EXISTS", "k"]), Reply::Integer(0));
 }
 
 #[test]

@@ -23,9 +23,16 @@ pub(crate) const NEVER_FITS: &str = "OOM this is longer than the smallest node m
 /// are internal.
 const UNANSWERED_HEADS: [&[u8]; 2] = [b"*3\r\n$6\r\nEXPECT\r\n", b"*2\r\n$2\r\nIN\r\n"];
 
+const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
+
 /// Of a transaction nothing is done, for this reason.
 pub(crate) fn discarded(why: &str) -> String {
-    format!("EXECABORT Transaction discarded because of: {why}")
+    format!("{DISCARDED}{why}")
+}
+
+/// The error reply for each command of a unit whose reply says that it was [`discarded`].
+pub(crate) fn why_discarded(reply: &[u8]) -> Option<Vec<u8>> {
+    Some([b"-", reply.strip_prefix(b"-")?.strip_prefix(DISCARDED.as_bytes())?].concat())
 }
 
 /// Whole commands that are run on one slot, and what is lent for that.
@@ -64,6 +71,21 @@ pub(crate) fn any_command(
     false
 }
 
+/// Whether a unit has an EVAL or EVAL_RO. Askers resolve EVALSHA to these.
+fn has_script(body: &[u8], spans: &mut Vec<Span>) -> bool {
+    let (mut parser, mut at) = (Parser::new(Limits::default()), 0);
+    spans.clear();
+    while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
+        let name = Args::new(body, spans).get(0);
+        if name.get(..4).is_some_and(|head| head.eq_ignore_ascii_case(b"eval")) {
+            return true;
+        }
+        spans.clear();
+        at = end;
+    }
+    false
+}
+
 impl Execution<'_> {
     /// A unit starts with what it expects; if that does not hold, its reply is a null and nothing
     /// is executed.
@@ -79,6 +101,11 @@ impl Execution<'_> {
         }
         match self.refusal.filter(|_| any_command(kind, self.body, Command::needs_memory)) {
             Some(text) => reply.error(&discarded(text)),
+            None if has_script(self.body, self.spans) => {
+                self.scripts.begin(keyspace);
+                self.run_unit(keyspace, reply);
+                self.scripts.finish(keyspace);
+            }
             None => self.run_unit(keyspace, reply),
         }
     }
@@ -95,6 +122,10 @@ impl Execution<'_> {
             let end = self.run_one(at, expectation, keyspace, &mut answer);
             if end <= at {
                 return reply.error("ERR malformed unit");
+            }
+            if self.scripts.is_aborted() {
+                let error = String::from_utf8_lossy(answers[start + 1..].trim_ascii_end());
+                return reply.error(&discarded(&error));
             }
             at = end;
             if expectation {

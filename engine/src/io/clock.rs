@@ -1,11 +1,14 @@
 //! The node's clock: the only place where time is read, and where chance comes from outside.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use rustix::time::{ClockId, clock_gettime};
+
+const CPU_READING_AGE_MAX: Duration = Duration::from_micros(250);
 
 /// Reads both kinds of time. The node's own time goes on while the machine sleeps
 /// (CLOCK_BOOTTIME): a lease must end even if its holder slept.
@@ -34,9 +37,23 @@ pub(super) fn wall_time() -> Duration {
     read(ClockId::Realtime)
 }
 
-/// The time by which a script is ended in the middle of a turn.
+/// CPU time of the calling thread, by which a script is ended: a stalled process uses none.
+///
+/// That clock takes a system call, and scripts ask every few steps. So it is read once in
+/// [`CPU_READING_AGE_MAX`], and extrapolated in between, which may overstate it by that much.
 pub(super) fn running_time() -> Duration {
-    read(ClockId::Monotonic)
+    thread_local! {
+        /// The monotonic clock and the CPU clock at the last reading of the latter.
+        static READING: Cell<[Duration; 2]> = const { Cell::new([Duration::ZERO; 2]) };
+    }
+    let (now, [read_at, cpu]) = (read(ClockId::Monotonic), READING.get());
+    let age = now.saturating_sub(read_at);
+    if age < CPU_READING_AGE_MAX {
+        return cpu + age;
+    }
+    let cpu = read(ClockId::ThreadCPUTime);
+    READING.set([now, cpu]);
+    cpu
 }
 
 fn read(clock: ClockId) -> Duration {

@@ -57,7 +57,7 @@ impl Keyspace<'_> {
     pub fn clear_and_keep(&mut self) {
         let old = self.clear();
         if !old.is_empty() {
-            self.cleared.get_or_insert_default().push(old);
+            self.save_cleared(old);
         }
     }
 
@@ -73,7 +73,7 @@ impl Keyspace<'_> {
 
     /// The tables emptied in this execution, one per time, to be dropped in steps.
     pub fn take_cleared(&mut self) -> Vec<Tables> {
-        self.cleared.take().unwrap_or_default()
+        self.undo.take().map(|log| log.cleared).unwrap_or_default()
     }
 
     /// Visits live entries in the order of their hash, from the first whose hash

@@ -60,7 +60,8 @@ impl Changes {
 impl Keyspace<'_> {
     /// Bytes of all that the slot holds, and of what this execution has cleared and not yet freed.
     pub fn slot_bytes(&self) -> usize {
-        self.tables.bytes() + self.cleared.iter().flatten().map(Tables::bytes).sum::<usize>()
+        let cleared = self.undo.iter().flat_map(|log| &log.cleared);
+        self.tables.bytes() + cleared.map(Tables::bytes).sum::<usize>()
     }
 
     #[inline]

@@ -55,12 +55,24 @@ impl Keyspace<'_> {
             Some(_) => return Err(Unfit::WrongType),
             None => return self.replace(key, kind, edit),
         };
+        let step = self.open_step(key);
         let mut collection =
             self.tables.open.take_collection(key.hash, key.bytes).ok_or(Unfit::WrongType)?;
         let operations = self.changes.as_mut().map(|changes| &mut changes.operations);
-        let mut editor = Editor::new(&mut collection, &self.hasher, operations);
+        let was_small = !collection.read().is_large();
+        let inverse = step.and_then(|step| self.undo.as_mut()?.inverse(step));
+        let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
+        let mut editor =
+            Editor::new(&mut collection, &self.hasher, operations).with_inverse(inverse);
         let result = edit(&mut editor);
-        if editor.has_changed() {
+        let has_changed = editor.has_changed();
+        if let Some(step) = step {
+            self.end_edit(step, inverse_bytes, collection.read());
+        } else if has_changed && was_small {
+            // The editor has worked on a copy.
+            self.save(key);
+        }
+        if has_changed {
             self.put_altered(key, collection, expires);
         } else {
             self.tables.put_collection(key.hash, key.bytes, collection, expires, version);
@@ -102,11 +114,15 @@ impl Keyspace<'_> {
     }
 
     /// The live collection under `key`: a copy if it `stays`, else itself, and the key is deleted.
+    /// The latter must be the next one that [`Self::put_collection`] gets.
     pub fn take_collection(&mut self, key: Key<'_>, stays: bool) -> Option<OwnedCollection> {
-        let Entry { expires, version, .. } = self.look(key)?;
+        let Entry { expires, version, .. } = self.look(key).filter(|entry| entry.is_collection)?;
+        if !stays {
+            self.save_move_source(key);
+        }
         let collection = self.tables.open.take_collection(key.hash, key.bytes)?;
         if !stays {
-            self.remove_stored(key);
+            self.remove_saved(key);
             return Some(collection);
         }
         let copy = collection.clone();
@@ -121,11 +137,14 @@ impl Keyspace<'_> {
         collection: OwnedCollection,
         expires: Option<UnixMillis>,
     ) {
-        self.remove(key);
+        if !self.remove(key) {
+            self.save(key);
+        }
         if let Some(changes) = self.changes.as_mut().filter(|changes| !changes.too_long) {
             collection.read().write(0, CHANGE_BYTES_MAX + 1, &mut changes.operations);
         }
         self.put_altered(key, collection, expires);
+        self.save_move_target(key);
     }
 
     /// A number that nobody can foresee, and another after each call, change and counted lookup.

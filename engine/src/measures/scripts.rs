@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use super::gauge::Gauge;
 
 const IDLE: u8 = 0;
-const READING: u8 = 1;
-const WRITING: u8 = 2;
-const KILLED: u8 = 3;
+const RUNNING: u8 = 1;
+const KILLED: u8 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct ScriptGauges {
@@ -22,21 +21,20 @@ pub(crate) struct ScriptGauges {
 
 impl ScriptGauges {
     pub(crate) fn set_running(&self, runs: bool) {
-        self.state.store(if runs { READING } else { IDLE }, Relaxed);
+        self.state.store(if runs { RUNNING } else { IDLE }, Relaxed);
     }
 
-    /// The script is about to write. Returns false if it was killed before.
-    pub(crate) fn begin_writing(&self) -> bool {
-        self.state.fetch_max(WRITING, Relaxed) != KILLED
+    /// The script is over, and cannot be killed from now on. Returns false if it was killed before.
+    pub(crate) fn commit(&self) -> bool {
+        self.state.swap(IDLE, Relaxed) != KILLED
     }
 
     pub(crate) fn is_killed(&self) -> bool {
         self.state.load(Relaxed) == KILLED
     }
 
-    /// Ends the script that runs, if one does. Returns false if it has written, and goes on.
-    pub(crate) fn kill(&self) -> Option<bool> {
-        let before = self.state.compare_exchange(READING, KILLED, Relaxed, Relaxed);
-        (before != Err(IDLE)).then_some(before != Err(WRITING))
+    /// Aborts the script that runs. Returns whether one does.
+    pub(crate) fn kill(&self) -> bool {
+        self.state.compare_exchange(RUNNING, KILLED, Relaxed, Relaxed) != Err(IDLE)
     }
 }

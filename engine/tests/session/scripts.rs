@@ -84,10 +84,11 @@ fn the_time_is_looked_at_before_each_command_that_may_take_long() {
     let mut node = Node::new(None);
     // Without a clock these are ten looks.
     node.shard.set_script_time(ScriptTime { max: Duration::from_millis(1), clock: None });
-    let round = "redis.call('sunion', KEYS[1]) redis.call('incr', KEYS[2])";
-    let said = node.told(&format!("EVAL \"while 1 do {round} end\" 2 {{n}}s n\nINCRBY n 0\n")).0;
-    let rounds: u32 = said.rsplit(':').next().unwrap().trim().parse().unwrap();
-    assert!(said.contains("ran longer than 1 ms") && rounds <= 10, "{said}");
+    let mut run = |command| {
+        node.told(&format!("EVAL \"for _ = 1, 11 do redis.call('{command}', 's') end\" 1 s\n")).0
+    };
+    assert!(run("sunion").contains("ran longer than 1 ms"));
+    assert_eq!(run("scard"), "$-1\n");
 }
 
 #[test]
@@ -103,7 +104,7 @@ fn neither_flushdb_nor_a_transaction_lets_scripts_write_more() {
     let flushing = format!("EVAL \"for i = 1, 4 do {write} redis.call('flushdb') end\" 1 k\n");
     let four = ["a", "b", "c", "d"].map(|key| format!("EVAL \"{write}\" 1 {key}\n")).concat();
     for (lines, refused) in [(flushing, 1), (format!("MULTI\n{four}EXEC\n"), 1), (four, 0)] {
-        assert_eq!(told(&format!("SELECT 16\n{lines}")).0.matches("-LIMIT").count(), refused);
+        assert_eq!(told(&format!("SELECT 16\n{lines}")).0.matches("LIMIT").count(), refused);
     }
 }
 
@@ -177,4 +178,58 @@ fn a_stream_id_is_not_older_than_the_time_that_its_script_has_read() {
         "EVAL \"return {redis.call('time')[2], redis.call('xadd', 's', '*', 1, 1)}\" 1 s\n";
     let said = node.told(&script.repeat(2)).0;
     assert_eq!(said, "*2\n$3\n999\n$15\n1700000000000-0\n*2\n$4\n3456\n$15\n1700000000003-0\n");
+}
+
+/// What is left of `a`, which was 5, after a script that decrements it and then does `rest`.
+fn left_after(rest: &str) -> String {
+    let mut node = Node::new(None);
+    node.shard.set_script_time(ScriptTime { max: Duration::from_millis(5), clock: None });
+    let said =
+        node.told(&format!("SET a 5\nEVAL \"redis.call('decr', 'a') {rest}\" 1 a\nGET a\n")).0;
+    said.lines().last().unwrap().to_owned()
+}
+
+#[test]
+fn a_script_that_fails_at_a_limit_has_changed_nothing() {
+    for rest in [
+        "while 1 do pcall(function() while 1 do end end) end",
+        "return ('x'):rep(2^29)",
+        "redis.call('incr', 'b')",
+        "return redis.pcall('incr', 'b')",
+        "error('failed: ' .. redis.pcall('keys', '*').err)",
+        "for n = 1, 4 do redis.pcall('setrange', '{a}' .. n, 5e7, 'x') end",
+    ] {
+        assert_eq!(left_after(rest), "5", "{rest}");
+    }
+}
+
+#[test]
+fn a_script_that_fails_otherwise_keeps_its_writes_as_in_redis() {
+    for rest in [
+        "error('bad')",
+        "redis.call('lpush', 'a', 1)",
+        "return redis.error_reply('LIMIT of my own')",
+        "redis.pcall('incr', 'b')",
+        "redis.pcall('incr', 'b') error('bad')",
+    ] {
+        assert_eq!(left_after(rest), "4", "{rest}");
+    }
+}
+
+#[test]
+fn an_aborted_script_discards_its_transaction_in_its_slot() {
+    let aborted = "INCR a\nEVAL \"redis.call('incr', 'a') return ('x'):rep(2^29)\" 1 a\nINCR a\n";
+    let said = told(&format!("MULTI\n{aborted}EXEC\nEXISTS a\n")).0;
+    assert!(said.contains("\n-EXECABORT Transaction discarded because of: LIMIT"), "{said}");
+    assert!(said.ends_with("\n:0\n"), "{said}");
+    let said = told(&format!("MULTI\n{aborted}INCR b\nEXEC\nEXISTS a\n")).0;
+    assert_eq!(said.matches("\n-LIMIT Script ended").count(), 3, "{said}");
+    assert!(said.ends_with("\n:1\n:0\n"), "{said}");
+}
+
+#[test]
+fn an_undone_write_does_not_abort_a_watcher_of_the_key() {
+    let aborted = "EVAL \"redis.call('incr', 'a') return ('x'):rep(2^29)\" 1 a\n";
+    let said = told(&format!("SET a 1\nWATCH a\n{aborted}MULTI\nINCR a\nEXEC\n")).0;
+    assert!(said.ends_with("*1\n:2\n"), "{said}");
 }

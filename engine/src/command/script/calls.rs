@@ -22,14 +22,22 @@ use crate::resp::{Args, Reply, Span};
 pub(super) const KEPT_BYTES: usize = 64 << 10;
 
 /// Bytes by which the scripts of one execution may make their slot grow: twice what Lua holds, so
-/// that it can store all that it has read or made. What is only moved does not count. To stop a
-/// script between taking and putting would lose that.
+/// that it can store all that it has read or made. What is only moved does not count.
 const GROWTH_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+const GROWN: &str = "LIMIT Script ended: it has added more than 128 MiB. It has changed nothing.";
+
+/// Bytes of old values that the undo log may copy.
+const UNDO_BYTES_MAX: usize = 256 << 20;
+const OVERWRITTEN: &str = "LIMIT Script ended: it has overwritten or deleted more than 256 MiB. It \
+     has changed nothing; have it do less at once.";
+
+/// The codes of the errors that Redis would not give. A script that fails with one is undone.
+const LIMIT_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
 
 /// How a command begins whose reply would not fit into Lua.
 const TOO_LONG: &[u8] = b"-ERR the reply is longer";
 
-const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same \
      slot: give them one {hashtag}, or use one of the databases 16 to 31, each of which is one \
      slot";
@@ -99,8 +107,10 @@ pub(super) struct Reach<'a, 'k> {
     /// Of the slot before the first write of this script, or of another of its transaction.
     pub(super) bytes_before: &'a mut Option<usize>,
     pub(super) has_written: bool,
-    /// Whether a call was refused for a limit; the script may have caught that.
+    /// Whether a call was refused with one of [`LIMIT_CODES`]; the script may have caught that.
     pub(super) has_met_limit: bool,
+    /// The limit that ends the script, whatever it catches.
+    pub(super) exceeded: Option<&'static str>,
     /// Whether it has declared or used a key of its slot.
     pub(super) is_placed: bool,
     /// The slot of its first key, if that was looked for.
@@ -123,7 +133,9 @@ impl Host for Calls<'_, '_, '_> {
         } else if buffers.reply.starts_with(TOO_LONG) {
             buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
         }
-        reach.has_met_limit |= buffers.reply.starts_with(b"-LIMIT");
+        if let [b'-', error @ ..] = &buffers.reply[..] {
+            reach.has_met_limit |= LIMIT_CODES.iter().any(|code| error.starts_with(code));
+        }
         &buffers.reply
     }
 
@@ -137,17 +149,25 @@ impl Host for Calls<'_, '_, '_> {
 }
 
 impl Reach<'_, '_> {
+    /// Whether the script's reply passes on a refusal for a limit, perhaps in words of its own.
+    pub(super) fn has_failed_at_limit(&self, reply: &[u8]) -> bool {
+        let is_told = |code: &&[u8]| reply.windows(code.len()).any(|part| part == *code);
+        self.has_met_limit && reply.starts_with(b"-") && LIMIT_CODES.iter().any(is_told)
+    }
+
     fn end(&mut self) -> Option<String> {
         if self.wanted.is_some() || self.gauges.is_killed() {
             return Some(KILLED.to_owned());
         }
+        if let Some(text) = self.exceeded {
+            return Some(text.to_owned());
+        }
         self.timer.is_up().then(|| {
             self.gauges.overdue.set(self.gauges.overdue.get() + 1);
             let millis = self.timer.time.max.as_millis();
-            let fate =
-                if self.has_written { "What it wrote stays" } else { "It has written nothing" };
             format!(
-                "LIMIT Script ended: it ran longer than {millis} ms (--script-time-max). {fate}."
+                "LIMIT Script ended: it ran longer than {millis} ms (--script-time-max). It has \
+                 changed nothing."
             )
         })
     }
@@ -210,18 +230,17 @@ impl Reach<'_, '_> {
         }
         let bytes = self.keyspace.slot_bytes();
         let before = *self.bytes_before.get_or_insert(bytes);
-        match (self.has_written, self.terms.refusal) {
-            (false, Some(text)) if command.needs_memory() => Err(text.into()),
-            (false, _) if !self.gauges.begin_writing() => Err(KILLED.into()),
-            _ if command.needs_memory() && bytes > before + GROWTH_BYTES_MAX => {
-                Err("LIMIT Script has added 128 MiB, and may add no more. What it wrote stays."
-                    .into())
-            }
-            _ => {
-                self.has_written = true;
-                Ok(())
-            }
+        if command.needs_memory() && bytes > before + GROWTH_BYTES_MAX {
+            self.exceeded = Some(GROWN);
+        } else if self.keyspace.undo_bytes() > UNDO_BYTES_MAX {
+            self.exceeded = Some(OVERWRITTEN);
         }
+        let refusal = self.terms.refusal.filter(|_| !self.has_written && command.needs_memory());
+        if let Some(text) = self.exceeded.or(refusal) {
+            return Err(text.into());
+        }
+        self.has_written = true;
+        Ok(())
     }
 }
 

@@ -1,4 +1,6 @@
 //! EVAL: a script is one more command on one slot, and all that it writes is one change.
+//!
+//! A script that a limit or SCRIPT KILL ends is *aborted*: its execution is undone.
 
 mod calls;
 pub(crate) mod texts;
@@ -14,12 +16,12 @@ use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_script::{Input, Machine};
 
 use super::time::TimeSource;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, UndoLog};
 use crate::measures::scripts::ScriptGauges;
 use crate::resp::{Args, Reply, number};
 use crate::seldom::Seldom;
 pub(crate) use calls::Terms;
-use calls::{Buffers, Calls, KEPT_BYTES, Reach};
+use calls::{Buffers, Calls, KEPT_BYTES, KILLED, Reach};
 use texts::{Name, Texts};
 use timer::Timer;
 
@@ -34,6 +36,10 @@ pub(crate) struct Scripts {
     pub(crate) time: TimeSource,
     /// Whether a script has run in this execution.
     has_run: bool,
+    /// Whether one of them was aborted.
+    is_aborted: bool,
+    /// Kept between executions for its memory.
+    spare_log: Option<Box<UndoLog>>,
     /// Counts how often chance was needed, from a number that differs between shards.
     pub(super) draws: u64,
     /// Made for the first script.
@@ -41,7 +47,7 @@ pub(crate) struct Scripts {
     gauges: Arc<ScriptGauges>,
     /// Of the slot before the first write of a script in this execution.
     bytes_before: Option<usize>,
-    /// What to tell the operator of the last script that a limit stopped after it had written.
+    /// What to tell the operator of the last script that was aborted after it had written.
     cut_short: Option<String>,
     warnings: Seldom,
     buffers: Buffers,
@@ -80,7 +86,7 @@ impl Scripts {
         self.gauges.bytes.set(0);
     }
 
-    /// Now and then a warning, if a script was stopped halfway since the last one.
+    /// Now and then a warning, if the writes of a script were undone since the last one.
     pub(crate) fn take_warning(&mut self, now: Moment) -> Option<String> {
         self.cut_short.take_if(|_| self.warnings.may(now))
     }
@@ -98,6 +104,24 @@ impl Scripts {
         self.timer.restart()
     }
 
+    /// Call before the first command of a transaction that has a script.
+    pub(crate) fn begin(&mut self, keyspace: &mut Keyspace<'_>) {
+        keyspace.begin_undo_log(self.spare_log.take());
+    }
+
+    /// Whether a script was aborted since [`Self::begin`]: nothing more should be executed.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
+    /// Undoes everything since [`Self::begin`] if a script was aborted, and else makes it final.
+    pub(crate) fn finish(&mut self, keyspace: &mut Keyspace<'_>) {
+        if std::mem::take(&mut self.is_aborted) {
+            keyspace.undo();
+        }
+        self.spare_log = keyspace.end_undo_log();
+    }
+
     /// Runs a text with the keys and arguments of an EVAL, and replies. One that was begun in no
     /// slot ends at its first key instead, whose slot is returned.
     pub(crate) fn run(
@@ -108,13 +132,19 @@ impl Scripts {
         keyspace: &mut Keyspace<'_>,
         reply: &mut Reply<'_>,
     ) -> Option<Slot> {
-        let database = keyspace.database();
+        let (database, is_in_transaction) = (keyspace.database(), keyspace.has_undo_log());
+        if !is_in_transaction {
+            self.begin(keyspace);
+        }
         self.has_run = true;
         self.gauges.set_running(true);
         let outcome = self.write_reply(text, args, terms, keyspace, reply.resp3());
         self.gauges.set_running(false);
         self.gauges.bytes.set(self.machine.as_ref().map_or(0, Machine::bytes) as u64);
         keyspace.select(database);
+        if !is_in_transaction {
+            self.finish(keyspace);
+        }
         match &outcome {
             Ok(None) => reply.raw(&self.reply),
             Ok(Some(_)) => {}
@@ -151,12 +181,18 @@ impl Scripts {
             bytes_before,
             has_written: false,
             has_met_limit: false,
+            exceeded: None,
             is_placed,
             wanted: None,
         };
         let is_ended = script.run(input, &mut Calls { reach: &mut reach, buffers }, reply);
-        let Reach { has_written, has_met_limit, wanted, .. } = reach;
-        if has_written && (is_ended || has_met_limit) {
+        self.is_aborted = is_ended || reach.has_failed_at_limit(reply);
+        let Reach { has_written, wanted, .. } = reach;
+        if has_written && !self.is_aborted && !gauges.commit() {
+            self.is_aborted = true;
+            return Err(KILLED.to_owned());
+        }
+        if has_written && self.is_aborted && !gauges.is_killed() {
             self.cut_short = Some(cut_short(text, keyspace.database()));
         }
         Ok(wanted)
@@ -166,8 +202,8 @@ impl Scripts {
 #[cold]
 fn cut_short(text: &[u8], database: Database) -> String {
     format!(
-        "script {} met a limit in database {database} after it had written, and what it wrote \
-         stays: time (--script-time-max), memory, or the length of a reply",
+        "script {} met a limit in database {database} after it had written, and was undone: time \
+         (--script-time-max), memory, the length of a reply, or a key of another slot",
         piccolo_script::name_of(text)
     )
 }

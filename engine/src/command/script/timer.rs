@@ -10,7 +10,7 @@ const LOOK: Duration = Duration::from_micros(100);
 pub struct ScriptTime {
     /// Of one script, or of those of one transaction together; with zero none is run.
     pub max: Duration,
-    /// Without one, steps are counted: the same in every replay.
+    /// CPU time of the calling thread. Without a clock, steps are counted: the same in every replay.
     pub clock: Option<fn() -> Duration>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Timer {
 impl Timer {
     pub(super) fn is_up(&mut self) -> bool {
         self.spent = match self.time.clock.map(|read| read()) {
-            Some(now) => now.saturating_sub(*self.began.get_or_insert(now)),
+            Some(now) => now.saturating_sub(*self.began.get_or_insert(now)).max(self.spent),
             None => self.spent + LOOK,
         };
         self.spent > self.time.max

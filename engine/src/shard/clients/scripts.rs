@@ -226,11 +226,9 @@ fn with_text(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
 }
 
 fn kill(context: &Context, reply: &mut Reply<'_>) {
-    match context.shared.iter().filter_map(|shared| shared.scripts.kill()).max() {
-        Some(true) => reply.ok(),
-        Some(false) => {
-            reply.error("UNKILLABLE The script has written. It ends when its time is up.");
-        }
-        None => reply.error("NOTBUSY No scripts in execution right now."),
+    if context.shared.iter().filter(|shared| shared.scripts.kill()).count() > 0 {
+        reply.ok();
+    } else {
+        reply.error("NOTBUSY No scripts in execution right now.");
     }
 }

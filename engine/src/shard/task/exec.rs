@@ -18,7 +18,7 @@ use super::sweep::Sweep;
 use super::transaction::{Queued, Watched};
 use super::watch::ask_versions;
 use crate::command::combine::gathering::Spread;
-use crate::command::run::OUT_OF_MEMORY;
+use crate::command::run::why_discarded;
 use crate::command::{Failure, Place};
 use crate::lender::Lender;
 use crate::resp::{Args, Reply, Span, value};
@@ -288,10 +288,10 @@ impl Exec {
             }
             Some(Step::Units(units)) => {
                 let Some(places) = units.values().nth(part as usize) else { return };
-                if self.parts > 1 && is_refused(answer) {
+                if let Some(error) = why_discarded(answer).filter(|_| self.parts > 1) {
                     // Other slots may have done theirs.
                     for place in places {
-                        Reply::new(&mut self.replies[*place], self.resp3).error(OUT_OF_MEMORY);
+                        self.replies[*place].clone_from(&error);
                     }
                 } else if self.parts > 1 && Failure::of(answer) == Some(Failure::Disk) {
                     for place in places {
@@ -325,11 +325,6 @@ impl Exec {
         reply.array(self.replies.len());
         self.replies.iter().for_each(|one| reply.raw(one));
     }
-}
-
-/// Whether nothing was done in a slot for want of memory.
-fn is_refused(answer: &[u8]) -> bool {
-    Failure::of(answer) == Some(Failure::Discarded)
 }
 
 /// The one slot in which everything is, watched keys included.

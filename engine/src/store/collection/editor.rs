@@ -5,6 +5,7 @@ use std::ops::Range;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 
 use super::element::{Element, PackedScore, Run};
+use super::inverse::Inverse;
 use super::kind::Kind;
 use super::operation::Operation;
 use super::owned::OwnedCollection;
@@ -18,6 +19,8 @@ pub struct Editor<'a> {
     hasher: &'a KeyHasher,
     /// If anybody wants them. They end once they are more than a change can carry.
     operations: Option<&'a mut Vec<u8>>,
+    /// If the edits may have to be undone.
+    inverse: Option<&'a mut Inverse>,
     has_changed: bool,
 }
 
@@ -27,7 +30,12 @@ impl<'a> Editor<'a> {
         hasher: &'a KeyHasher,
         operations: Option<&'a mut Vec<u8>>,
     ) -> Self {
-        Self { collection, hasher, operations, has_changed: false }
+        Self { collection, hasher, operations, inverse: None, has_changed: false }
+    }
+
+    /// Has the inverse of each operation recorded.
+    pub(crate) fn with_inverse(self, inverse: Option<&'a mut Inverse>) -> Self {
+        Self { inverse, ..self }
     }
 
     /// The elements as they are by now.
@@ -94,7 +102,11 @@ impl<'a> Editor<'a> {
         }
         if indices.start == 0 && indices.end >= self.read().len() {
             let all = std::mem::replace(self.collection, OwnedCollection::new(kind));
-            return all.read().iter().for_each(|gone| self.note(Operation::Remove(gone.name)));
+            all.read().iter().for_each(|gone| self.note(Operation::Remove(gone.name)));
+            if let Some(inverse) = self.inverse.take() {
+                inverse.emptied = Some(all);
+            }
+            return;
         }
         // By their names: a copy may keep them in another order.
         let mut names = Vec::new();
@@ -133,6 +145,9 @@ impl<'a> Editor<'a> {
             }
             Operation::Cut { index, count } => *count = (len - *index).min(*count),
             _ => {}
+        }
+        if let Some(inverse) = &mut self.inverse {
+            inverse.record(self.collection.read(), operation);
         }
         self.collection.apply(self.hasher, operation);
         self.read().len() != len

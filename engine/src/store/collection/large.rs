@@ -32,6 +32,13 @@ pub(in crate::store) struct Large {
     removed: Vec<u64>,
 }
 
+/// What the places of a list or a stream depend on, beside its elements.
+#[derive(Debug)]
+pub(super) struct Counters {
+    head: u64,
+    removed: Vec<u64>,
+}
+
 impl Large {
     pub(super) fn new(kind: Kind, hasher: KeyHasher) -> Self {
         let order = match kind {
@@ -55,6 +62,14 @@ impl Large {
             + self.removed.capacity() * size_of::<u64>()
             + self.elements.bytes()
             + self.by_score.as_ref().map_or(0, Sequence::bytes)
+    }
+
+    pub(super) fn counters(&self) -> Counters {
+        Counters { head: self.head, removed: self.removed.clone() }
+    }
+
+    pub(super) fn set_counters(&mut self, counters: Counters) {
+        Counters { head: self.head, removed: self.removed } = counters;
     }
 
     /// The elements in the order that gives them their indices.

@@ -6,6 +6,7 @@
 
 mod editor;
 mod element;
+mod inverse;
 mod kind;
 mod large;
 mod operation;
@@ -20,6 +21,7 @@ mod view;
 pub use editor::Editor;
 pub use element::Element;
 pub(crate) use element::Run;
+pub(crate) use inverse::Inverse;
 pub use kind::{Kind, Unfit};
 pub(super) use large::Large;
 pub(super) use owned::Form;

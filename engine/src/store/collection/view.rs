@@ -17,7 +17,7 @@ pub struct Collection<'a> {
     len: usize,
     /// Its elements, unless it is large.
     packed: &'a [u8],
-    large: Option<&'a Large>,
+    pub(super) large: Option<&'a Large>,
 }
 
 impl<'a> Collection<'a> {

@@ -44,7 +44,7 @@ impl SlotTable {
     }
 
     /// Has `key` hold a collection, or nothing if that is empty.
-    pub(in crate::store) fn put_collection(
+    pub(crate) fn put_collection(
         &mut self,
         hash: u64,
         key: &[u8],

@@ -1,0 +1,299 @@
+//! The undo log, which takes back an execution whose script was aborted.
+//!
+//! Replicas, the WAL and watchers see a change only when its execution is over, so an undo is
+//! local: the tables are restored, and the records are dropped.
+//!
+//! A key is in one of three states. It is *untouched* while its entry has an older version than the
+//! execution. The first write either saves the whole entry, after which the key is *saved* and
+//! further writes need no step; or, for a long string or a large collection, it *opens* a step that
+//! collects what each partial write overwrites.
+
+mod restore;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
+use piccolo_schema::time::UnixMillis;
+
+use super::{Key, Keyspace};
+use crate::long::Long;
+use crate::store::collection::{Collection, Inverse, OwnedCollection};
+use crate::store::{Entry, HELD_BYTES_MIN, Policy, Tables};
+
+/// Bytes of a string up to which a partial write saves all of it.
+const COPIED_BYTES_MAX: usize = 256;
+/// Bytes of each buffer that stay allocated between executions.
+const KEPT_BYTES: usize = 64 << 10;
+
+/// What an execution has removed from its slot and not yet freed.
+#[derive(Debug, Default)]
+pub(crate) struct UndoLog {
+    /// The tables that were cleared. They are kept without recording too, to be dropped in steps.
+    pub(super) cleared: Vec<Tables>,
+    /// The eviction policy while writes are recorded; else `None`.
+    policy: Option<Policy>,
+    steps: Vec<Step>,
+    /// Keys, metadata and short strings of the steps.
+    arena: Vec<u8>,
+    /// Bytes that steps own beside that.
+    owned_bytes: usize,
+    /// For each open step, by database, hash and index: the bytes that its entry had.
+    open: BTreeMap<(Database, u64, usize), usize>,
+    /// A large collection was taken from its key, and the next one that is stored is that one.
+    is_moving: bool,
+}
+
+/// What one key was before a write.
+#[derive(Debug)]
+struct Step {
+    database: Database,
+    hash: u64,
+    key: Range<usize>,
+    expires: Option<UnixMillis>,
+    version: Version,
+    old: Old,
+}
+
+#[derive(Debug)]
+enum Old {
+    Absent,
+    /// Its metadata and its value follow the key in the arena.
+    String {
+        meta_bytes: usize,
+        value_bytes: usize,
+    },
+    /// Its metadata follows the key in the arena.
+    Long {
+        meta_bytes: usize,
+        value: Box<Long>,
+    },
+    Collection(OwnedCollection),
+    /// A string of this length, with the bytes that were overwritten at each offset.
+    Patched {
+        len: usize,
+        parts: Vec<(usize, Box<[u8]>)>,
+    },
+    Edited(Box<Inverse>),
+    /// The large collection that the next [`Self::MovedHere`] has received.
+    MovedAway,
+    MovedHere,
+    /// All keys of the database: the last of the cleared tables.
+    Cleared,
+}
+
+impl UndoLog {
+    fn push(&mut self, database: Database, key: Key<'_>, entry: Option<Entry<'_>>, old: Old) {
+        let start = self.arena.len();
+        self.arena.extend_from_slice(key.bytes);
+        let (expires, version) = entry.map_or((None, Version::ZERO), |it| (it.expires, it.version));
+        let (hash, key) = (key.hash, start..self.arena.len());
+        self.steps.push(Step { database, hash, key, expires, version, old });
+    }
+
+    /// The index of the key's open step.
+    #[inline]
+    fn open_step(&self, database: Database, key: Key<'_>) -> Option<usize> {
+        if self.open.is_empty() {
+            return None;
+        }
+        let same_hash = self.open.range((database, key.hash, 0)..(database, key.hash, usize::MAX));
+        let mut indices = same_hash.map(|(&(.., index), _)| index);
+        indices.find(|index| self.arena[self.steps[*index].key.clone()] == *key.bytes)
+    }
+
+    /// Ends an open step. The log keeps its value, of `bytes` by now, and counts what that grew by.
+    fn close(&mut self, index: usize, bytes: usize) {
+        let Step { database, hash, .. } = self.steps[index];
+        let before = self.open.remove(&(database, hash, index)).unwrap_or(bytes);
+        self.owned_bytes += bytes.saturating_sub(before);
+    }
+
+    /// Where the editor records what it does for the step of this index.
+    pub(super) fn inverse(&mut self, index: usize) -> Option<&mut Inverse> {
+        let Old::Edited(inverse) = &mut self.steps[index].old else { return None };
+        Some(inverse)
+    }
+
+    fn reset(&mut self) {
+        self.steps.clear();
+        self.steps.shrink_to(KEPT_BYTES / size_of::<Step>());
+        self.arena.clear();
+        self.arena.shrink_to(KEPT_BYTES);
+        if !self.open.is_empty() {
+            self.open.clear();
+        }
+        (self.policy, self.owned_bytes, self.is_moving) = (None, 0, false);
+    }
+}
+
+/// The log, if it records writes.
+#[inline]
+#[expect(clippy::ref_option, reason = "it borrows one field of the keyspace")]
+fn recording(log: &Option<Box<UndoLog>>) -> Option<&UndoLog> {
+    log.as_deref().filter(|log| log.policy.is_some())
+}
+
+#[inline]
+fn recording_mut(log: &mut Option<Box<UndoLog>>) -> Option<&mut UndoLog> {
+    log.as_deref_mut().filter(|log| log.policy.is_some())
+}
+
+impl Keyspace<'_> {
+    /// Records all writes from now on. The execution must not have changed anything yet. `spare` is
+    /// what [`Self::end_undo_log`] has returned before.
+    pub(crate) fn begin_undo_log(&mut self, spare: Option<Box<UndoLog>>) {
+        debug_assert!(!self.dirty && self.undo.is_none());
+        // Every write tests the policy anyway, so one that counts uses leads it to the log, and a
+        // plain SET needs no test of its own.
+        let policy = std::mem::replace(&mut self.policy, Policy::AllLru);
+        self.undo.insert(spare.unwrap_or_default()).policy = Some(policy);
+    }
+
+    /// Makes the writes final. Returns the log for its memory, unless it has cleared tables.
+    pub(crate) fn end_undo_log(&mut self) -> Option<Box<UndoLog>> {
+        self.policy = self.policy();
+        self.undo.as_mut()?.reset();
+        self.undo.take_if(|log| log.cleared.is_empty())
+    }
+
+    /// Whether writes are recorded.
+    pub(crate) fn has_undo_log(&self) -> bool {
+        recording(&self.undo).is_some()
+    }
+
+    /// Bytes that the log has copied. Values that it has only taken over do not count.
+    pub(crate) fn undo_bytes(&self) -> usize {
+        recording(&self.undo).map_or(0, |log| {
+            log.steps.len() * size_of::<Step>() + log.arena.len() + log.owned_bytes
+        })
+    }
+
+    /// What is evicted when memory is full.
+    pub fn policy(&self) -> Policy {
+        self.undo.as_ref().and_then(|log| log.policy).unwrap_or(self.policy)
+    }
+
+    /// Call before the entry under `key` is replaced or removed. A large collection moves into the
+    /// log, and its entry is good for nothing else afterwards.
+    #[inline]
+    pub(super) fn save(&mut self, key: Key<'_>) {
+        if self.undo.is_some() {
+            self.save_entry(key);
+        }
+    }
+
+    fn save_entry(&mut self, key: Key<'_>) {
+        let Some(log) = recording_mut(&mut self.undo) else { return };
+        let (database, table) = (self.tables.database(), &mut self.tables.open);
+        let Some(entry) = table.get(key.hash, key.bytes) else {
+            return log.push(database, key, None, Old::Absent);
+        };
+        match log.open_step(database, key) {
+            Some(index) => log.close(index, table.entry_bytes_of(key.hash, key.bytes).unwrap_or(0)),
+            None if entry.version == self.version => return,
+            None => {}
+        }
+        let (meta_bytes, value_bytes) = (entry.meta.len(), entry.value.len());
+        if entry.is_collection {
+            let stamp = Entry { expires: entry.expires, ..Entry::new(b"", b"", entry.version) };
+            let Some(collection) = table.take_collection(key.hash, key.bytes) else { return };
+            log.owned_bytes += if collection.read().is_large() { 0 } else { value_bytes };
+            log.push(database, key, Some(stamp), Old::Collection(collection));
+        } else if value_bytes >= HELD_BYTES_MIN
+            && let Some(long) = table.held(key.hash, key.bytes)
+        {
+            let value = Box::new(long.clone());
+            log.push(database, key, Some(entry), Old::Long { meta_bytes, value });
+            log.arena.extend_from_slice(entry.meta);
+        } else {
+            log.push(database, key, Some(entry), Old::String { meta_bytes, value_bytes });
+            log.arena.extend_from_slice(entry.meta);
+            log.arena.extend_from_slice(entry.value);
+        }
+    }
+
+    /// Call before this range of a string is overwritten; with an empty one, before the expiry of
+    /// any entry changes.
+    pub(super) fn save_range(&mut self, key: Key<'_>, range: Range<usize>) {
+        let Some(index) = self.open_step(key) else { return self.save(key) };
+        if let Some(log) = &mut self.undo
+            && let Old::Patched { len, parts } = &mut log.steps[index].old
+            && range.start < range.end.min(*len)
+            && let Some(entry) = self.tables.open.get(key.hash, key.bytes)
+        {
+            let old = &entry.value[range.start..range.end.min(*len)];
+            log.owned_bytes += size_of::<(usize, Box<[u8]>)>() + old.len();
+            parts.push((range.start, old.into()));
+        }
+    }
+
+    /// The index of the step that collects the partial writes to `key`, which is opened if the key
+    /// is untouched. `None` if the key is saved, or is to be saved whole.
+    #[inline]
+    pub(super) fn open_step(&mut self, key: Key<'_>) -> Option<usize> {
+        let index = recording(&self.undo)?.open_step(self.database(), key);
+        index.or_else(|| self.open_new_step(key, false))
+    }
+
+    fn open_new_step(&mut self, key: Key<'_>, was_moved: bool) -> Option<usize> {
+        let (log, table) = (recording_mut(&mut self.undo)?, &self.tables.open);
+        let entry = table.get(key.hash, key.bytes)?;
+        if entry.version == self.version && !was_moved {
+            return None;
+        }
+        let old = match table.collection(key.hash, key.bytes) {
+            Ok(collection) => Old::Edited(Box::new(Inverse::begin(collection?)?)),
+            Err(_) if entry.value.len() <= COPIED_BYTES_MAX => return None,
+            Err(_) => Old::Patched { len: entry.value.len(), parts: Vec::new() },
+        };
+        let (database, index) = (self.tables.database(), log.steps.len());
+        log.open.insert((database, key.hash, index), table.entry_bytes_of(key.hash, key.bytes)?);
+        log.push(database, key, Some(entry), old);
+        Some(index)
+    }
+
+    /// Call after an editor has recorded into the step of this index, which had `bytes_before`.
+    pub(super) fn end_edit(&mut self, index: usize, bytes_before: usize, edited: Collection<'_>) {
+        let Some(log) = &mut self.undo else { return };
+        let Some(inverse) = log.inverse(index) else { return };
+        let (bytes, emptied_bytes) = (inverse.bytes(), inverse.emptied_bytes());
+        log.owned_bytes += bytes - bytes_before;
+        if emptied_bytes.is_some() || edited.is_empty() {
+            log.close(index, emptied_bytes.unwrap_or(0));
+        }
+    }
+
+    /// Call before the collection under `key` is taken out, to be stored under another key.
+    pub(super) fn save_move_source(&mut self, key: Key<'_>) {
+        let Some(index) = self.open_step(key) else { return self.save(key) };
+        let Some(log) = &mut self.undo else { return };
+        log.close(index, 0);
+        log.is_moving = true;
+        let entry = self.tables.open.get(key.hash, key.bytes);
+        log.push(self.tables.database(), key, entry, Old::MovedAway);
+    }
+
+    /// Call after a collection was stored under `key`, which was [saved](Self::save) before.
+    pub(super) fn save_move_target(&mut self, key: Key<'_>) {
+        if let Some(log) = recording_mut(&mut self.undo)
+            && std::mem::take(&mut log.is_moving)
+        {
+            log.push(self.tables.database(), key, None, Old::MovedHere);
+            self.open_new_step(key, true);
+        }
+    }
+
+    /// Keeps the table that the open database had before it was cleared.
+    pub(super) fn save_cleared(&mut self, table: Tables) {
+        let (database, log) = (self.tables.database(), self.undo.get_or_insert_default());
+        log.cleared.push(table);
+        if log.policy.is_some() {
+            log.open.retain(|(of, ..), _| *of != database);
+            log.push(database, Key { bytes: b"", hash: 0 }, None, Old::Cleared);
+        }
+    }
+}
