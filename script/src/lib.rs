@@ -4,6 +4,7 @@
 //! its [`Host`] executes the commands that a script calls, and says when time is up.
 
 mod header;
+mod lexer;
 mod libraries;
 mod luau;
 mod machine;
