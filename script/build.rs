@@ -1,6 +1,8 @@
-//! Builds the functions that raise errors of Luau, which Rust cannot.
+//! Builds the functions that raise errors of Luau, which Rust cannot, and its number formatting.
 
 fn main() {
     println!("cargo::rerun-if-changed=src/luau/raise.c");
+    println!("cargo::rerun-if-changed=src/luau/numbers.cpp");
     cc::Build::new().file("src/luau/raise.c").flag("-fexceptions").compile("raise");
+    cc::Build::new().cpp(true).std("c++17").file("src/luau/numbers.cpp").compile("numbers");
 }

@@ -22,8 +22,11 @@ pub(crate) enum Token {
     Attribute,
 }
 
-/// Takes the next token off `code`, skipping spaces and comments.
-pub(crate) fn next_token(code: &mut &[u8], is_in_interpolation: bool) -> Option<Token> {
+/// Takes the next token off `code`, skipping spaces and comments. Returns it with its text.
+pub(crate) fn next_token<'a>(
+    code: &mut &'a [u8],
+    is_in_interpolation: bool,
+) -> Option<(Token, &'a [u8])> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     loop {
         let (token, rest) = match *code {
@@ -65,9 +68,10 @@ pub(crate) fn next_token(code: &mut &[u8], is_in_interpolation: bool) -> Option<
             }
             [_, rest @ ..] => (Some(Token::Link), rest),
         };
+        let text = &code[..code.len() - rest.len()];
         *code = rest;
-        if token.is_some() {
-            return token;
+        if let Some(token) = token {
+            return Some((token, text));
         }
     }
 }

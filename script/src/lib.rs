@@ -3,6 +3,7 @@
 //! A [`Machine`] compiles texts, keeps them compiled, and runs them. It knows no keys and no clock:
 //! its [`Host`] executes the commands that a script calls, and says when time is up.
 
+mod dialect;
 mod header;
 mod lexer;
 mod libraries;

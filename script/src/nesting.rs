@@ -25,7 +25,7 @@ struct Level {
 /// Refuses code that could overflow the compiler's stack.
 pub(crate) fn check(mut code: &[u8]) -> Result<(), String> {
     let (mut level, mut outer, mut previous) = (Level::default(), Vec::new(), Token::Separator);
-    while let Some(token) = next_token(&mut code, level.is_interpolation) {
+    while let Some((token, _)) = next_token(&mut code, level.is_interpolation) {
         let follows_operand =
             matches!(previous, Token::Word | Token::String | Token::End | Token::Close);
         match token {

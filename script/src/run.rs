@@ -1,10 +1,6 @@
 //! One run of a script: whom it calls, what it has set, and why it must end.
 
-use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, Stack};
-
-/// Calls, returns and rounds of loops between two questions whether time is up. A short script
-/// never asks, and one step may take milliseconds.
-const STEPS_PER_LOOK: u32 = 16;
+use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, STEPS_PER_LOOK, Stack};
 
 pub(crate) const STARVED: &str = "LIMIT Script ended: it needs more than 64 MiB of memory.";
 
@@ -54,6 +50,22 @@ pub(crate) struct JsonSettings {
     /// Off, on, or as `null`.
     pub(crate) encodes_invalid: usize,
     pub(crate) decodes_invalid: usize,
+    /// Has no effect.
+    pub(crate) keeps_buffer: usize,
+}
+
+impl Default for JsonSettings {
+    fn default() -> Self {
+        Self {
+            sparse: [0, 2, 10],
+            encode_depth: DEPTH_MAX,
+            decode_depth: DEPTH_MAX,
+            precision: 14,
+            encodes_invalid: 0,
+            decodes_invalid: 1,
+            keeps_buffer: 1,
+        }
+    }
 }
 
 /// Tables within tables that are read or written at most: each takes a frame of the thread's stack.
@@ -75,22 +87,15 @@ pub(crate) struct Run<'a> {
 
 impl<'a> Run<'a> {
     pub(crate) fn new(host: &'a mut dyn Host, random: &'a mut u64) -> Self {
-        let json = JsonSettings {
-            sparse: [0, 2, 10],
-            encode_depth: DEPTH_MAX,
-            decode_depth: DEPTH_MAX,
-            precision: 14,
-            encodes_invalid: 0,
-            decodes_invalid: 1,
-        };
+        let json = JsonSettings::default();
         Self { host, resp3: false, json, random, lines_logged: 0, line: None, end: None, steps: 0 }
     }
 
-    /// Counts a step, and returns whether the run ends.
+    /// Counts a step of Rust, and returns whether the run ends.
     #[inline]
-    pub(crate) fn step(&mut self) -> bool {
+    fn step(&mut self) -> bool {
         self.steps = self.steps.wrapping_add(1);
-        if self.steps.is_multiple_of(STEPS_PER_LOOK) {
+        if self.steps.is_multiple_of(STEPS_PER_LOOK as u32) {
             self.ask_host();
         }
         self.end.is_some()

@@ -125,6 +125,91 @@ fn long_flat_code_is_accepted() {
 }
 
 #[test]
+fn functions_that_refer_to_each_other_do_not_make_the_compiler_hang() {
+    let function = |n| format!("local function f{n}() return f{}, f{} end ", n - 1, n - 2);
+    let functions: String = (2..150).map(function).collect();
+    let first = "local function f0() end local function f1() end";
+    assert_eq!(eval(&format!("for _ = 1, 1 do {first} {functions} end return 1"), &[]), ":1\r\n");
+}
+
+#[test]
+fn long_runs_of_any_construct_compile_or_are_refused() {
+    let runs = [
+        ["if a then", " elseif a then", " end"],
+        ["return ", "if a then a else ", "a"],
+        ["return if a then a", " elseif a then a", " else a"],
+        ["return ", "- ", "a"],
+        ["return ", "#", "__len"],
+        ["return a", "^a", ""],
+        ["return a", "..a", ""],
+        ["a", ",a", "=1"],
+        ["local a ", "local a=a ", "a()"],
+        ["local a='x' ", "local a=a..a ", ""],
+        ["local a:", "{", ""],
+        ["local a:a", "|a", ""],
+        ["local a:a", "?", ""],
+        ["local a:", "()->", "a"],
+        ["local a:", "a<", ""],
+        ["local a:", "typeof(a::", ""],
+        ["return ", "`{", ""],
+        ["", "repeat ", ""],
+        ["", "function a(...) arg() ", ""],
+    ];
+    for [head, piece, tail] in runs {
+        // The longest that is optimized, and one that no recursion could take.
+        for bytes in [8000, 200_000] {
+            let text = [head, &piece.repeat(bytes / piece.len()), tail].concat();
+            let reply = eval("return type((loadstring(ARGV[1])))", &[&text]);
+            assert!(reply.ends_with("nil\r\n") || reply.ends_with("function\r\n"), "{piece}");
+        }
+    }
+}
+
+#[test]
+fn long_chains_of_values_are_collected_without_recursion() {
+    for link in
+        ["{ last }", "setmetatable({}, last)", "{ [last] = 1 }", "{ function() return last end }"]
+    {
+        let script = format!(
+            "local head = {{}} for _ = 1, 50000 do local last = head head = {link} end \
+             collectgarbage() head = nil collectgarbage() return 1"
+        );
+        assert_eq!(eval(&script, &[]), ":1\r\n", "{link}");
+    }
+}
+
+#[test]
+fn recursion_through_any_callback_is_an_error() {
+    let recursions = [
+        "error(select(2, pcall(f)), 0)",
+        "error(select(2, xpcall(error, f)), 0)",
+        "error(select(2, coroutine.resume(coroutine.create(f))), 0)",
+        "table.foreach({ 1 }, f)",
+        "string.gsub('a', 'a', setmetatable({}, { __index = f }))",
+        "setmetatable({}, { __newindex = f }).a = 1",
+        "setmetatable({}, { __call = f })()",
+        "local _ = setmetatable({}, { __concat = f }) .. 'a'",
+        "local _ = setmetatable({}, { __add = f }) + 1",
+        "local t = setmetatable({}, { __lt = f }) table.sort({ t, t })",
+        "for _ in f do end",
+        "for _ in setmetatable({}, { __iter = f }) do end",
+        "local t = {} return setmetatable(t, { __index = t }).a",
+    ];
+    for recursion in recursions {
+        let reply = eval(&format!("local function f() {recursion} end f()"), &[]);
+        let is_told = ["overflow", "error handling", "loop"].iter().any(|why| reply.contains(why));
+        assert!(reply.starts_with("-ERR") && is_told, "{recursion}: {reply:.200}");
+    }
+}
+
+#[test]
+fn the_limit_of_unpack_does_not_depend_on_the_stack() {
+    let script = "local function down(n) return n > 0 and 1 + down(n - 1) or 0 end down(10000)
+        local t = {} for n = 1, 12000 do t[n] = n end return select('#', unpack(t))";
+    assert!(eval(script, &[]).starts_with("-ERR user_script:2: too many results to unpack"));
+}
+
+#[test]
 fn an_attribute_cannot_turn_on_the_optimizer() {
     assert!(eval("@native function f() end", &[]).ends_with("unexpected symbol near '@'"));
 }

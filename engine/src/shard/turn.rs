@@ -83,6 +83,7 @@ impl Shard {
         }
         maintenance.tend(slots, around, &roll);
         slots.tend_history(around.context.now.moment);
+        slots.scripts.last_save = super::console::last_save(&around.context);
         if let Some(warning) = slots.scripts.take_warning(around.context.now.moment) {
             around.context.warn(warning);
         }

@@ -6,6 +6,7 @@ mod bits;
 mod collections;
 mod draw;
 mod grammar;
+mod lua;
 mod ours;
 mod redis;
 mod scripts;

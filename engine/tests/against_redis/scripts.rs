@@ -21,10 +21,12 @@ exact: <whole> | 0.5 | (-2.75) | 2^53 | 1e15 | (<whole> + 0.25) | #<text>
 bitwise: band | bor | bxor | lshift | rshift | arshift | rol | ror
 unary: bnot | tobit | bswap
 text: 'a' | ARGV[1] | '' | '12' | 'a b/c' | '\0\1\127\200"\\\n\t' | KEYS[1] | (<text> .. <text>)
-    | (<text> .. <whole>) | string.rep('xy', <small> * 8) | string.sub(<text>, <small>, <small>)
-    | string.upper(<text>) | tostring(<whole>) | redis.sha1hex(<text>) | bit.tohex(<whole>, <small>)
+    | (<text> .. <number>) | string.rep('xy', <small> * 8) | string.sub(<text>, <small>, <small>)
+    | string.upper(<text>) | tostring(<number>) | redis.sha1hex(<text>)
+    | bit.tohex(<whole>, <small>)
     | string.format('%d %5.2f %g', <whole>, <number>, <number>) | type(<value>)
-    | (string.gsub(<text>, '%a', '%0%0')) | table.concat({<text>, <whole>}, ',')
+    | (string.gsub(<text>, '%a', '%0%0')) | table.concat({<text>, <number>}, ',')
+    | string.sub(<text>, <whole>, <whole>) | (string.match(<text>, '.?.?', <whole>) or '')
 value: <text> | <number> | true | false | nil | cjson.null | <table> | <table> | tonumber('0x1f')
     | (<number> == <number>)
 item: <text> | <number> | true | <table>

@@ -186,7 +186,7 @@ fn left_after(rest: &str) -> String {
     node.shard.set_script_time(ScriptTime { max: Duration::from_millis(5), clock: None });
     let said =
         node.told(&format!("SET a 5\nEVAL \"redis.call('decr', 'a') {rest}\" 1 a\nGET a\n")).0;
-    said.lines().last().unwrap().to_owned()
+    said.lines().last().expect("a reply").to_owned()
 }
 
 #[test]

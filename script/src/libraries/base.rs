@@ -4,8 +4,8 @@ use std::ffi::CStr;
 
 use super::arguments::{Results, integer, require, result, text};
 use crate::luau::{Stack, Value};
-use crate::nesting;
-use crate::run::Run;
+use crate::run::{Raise, Run};
+use crate::{dialect, nesting};
 
 /// Bytes of a script at most: nothing else limits the compiler's time and memory.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -19,8 +19,12 @@ pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(),
         return Err("the text is in UTF-16: save it as UTF-8".to_owned());
     }
     let code = code.strip_prefix(b"\xef\xbb\xbf").unwrap_or(code);
-    nesting::check(code)?;
-    stack.push_code(Some(name), code)
+    let source = dialect::translate(code);
+    if source.code.len() > 2 * TEXT_BYTES_MAX {
+        return Err("the text has too many uses of `#` or `arg`: split it".to_owned());
+    }
+    nesting::check(&source.code)?;
+    stack.push_code(Some(name), &source.code, source.may_optimize)
 }
 
 /// Sees an error that nobody catches, while its callers are still there.
@@ -33,6 +37,7 @@ pub(super) fn note_line(stack: &mut Stack, run: &mut Run<'_>) -> Results {
 pub(super) fn loadstring(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     let code = text(stack, 1)?.into_owned();
     run.ask_host();
+    run.go_on(stack, 0)?;
     let Err(why) = compile(stack, c"=(loadstring)", &code) else { return Ok(1) };
     stack.push(Value::Nil);
     stack.push(Value::Text(why.as_bytes()));
@@ -45,7 +50,11 @@ pub(super) fn collectgarbage(stack: &mut Stack, _: &mut Run<'_>) -> Results {
     match stack.at(1) {
         Value::Text(b"count") => kibibytes = stack.memory_bytes() as f64 / 1024.0,
         Value::Text(b"collect") | Value::Nil => stack.collect(),
-        _ => {}
+        Value::Text(b"step") => return result(stack, Value::Boolean(false)),
+        // The defaults of Lua 5.1, as the previous values.
+        Value::Text(b"setpause" | b"setstepmul") => return result(stack, Value::Number(200.0)),
+        Value::Text(b"stop" | b"restart") => {}
+        _ => return Err(Raise::Argument(1, "invalid option".to_owned())),
     }
     result(stack, Value::Number(kibibytes))
 }
@@ -54,10 +63,11 @@ pub(super) fn collectgarbage(stack: &mut Stack, _: &mut Run<'_>) -> Results {
 pub(super) fn random(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     *run.random = run.random.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48);
     let fraction = f64::from((*run.random >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
+    let int = |stack: &Stack, place| integer(stack, place).map(|integer| f64::from(integer as i32));
     let (least, most) = match stack.top() {
         0 => return result(stack, Value::Number(fraction)),
-        1 => (1.0, integer(stack, 1)? as f64),
-        2 => (integer(stack, 1)? as f64, integer(stack, 2)? as f64),
+        1 => (1.0, int(stack, 1)?),
+        2 => (int(stack, 1)?, int(stack, 2)?),
         _ => return Err("wrong number of arguments".into()),
     };
     require(least <= most, stack.top(), "interval is empty")?;

@@ -4,9 +4,37 @@ use std::ops::RangeInclusive;
 
 use super::arguments::{Results, integer_or, require, result};
 use crate::luau::{Stack, Value};
-use crate::run::{Raise, Run};
+use crate::run::{JsonSettings, Raise, Run};
 
 const ANY: i64 = i32::MAX as i64;
+
+/// For the instances of `cjson.new`: returns the settings as a string, and replaces them with those
+/// of such a string, or with the defaults.
+pub(super) fn swap_settings(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let mut new = JsonSettings::default();
+    if let Value::Text(packed) = stack.at(1) {
+        for (field, bytes) in fields(&mut new).into_iter().zip(packed.as_chunks().0) {
+            *field = usize::from_le_bytes(*bytes);
+        }
+    }
+    let mut old = std::mem::replace(&mut run.json, new);
+    result(stack, Value::Text(fields(&mut old).map(|field| field.to_le_bytes()).as_flattened()))
+}
+
+fn fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
+    let [converts, ratio, safe] = &mut settings.sparse;
+    [
+        converts,
+        ratio,
+        safe,
+        &mut settings.encode_depth,
+        &mut settings.decode_depth,
+        &mut settings.precision,
+        &mut settings.encodes_invalid,
+        &mut settings.decodes_invalid,
+        &mut settings.keeps_buffer,
+    ]
+}
 
 pub(super) fn sparse_array(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     let [converts, ratio, safe] = &mut run.json.sparse;

@@ -1,5 +1,6 @@
 //! What scripts can call beside the language: `redis`, `cjson`, `cmsgpack`, `struct`, `bit`.
 
+mod adapters;
 mod arguments;
 mod base;
 mod bit;
@@ -16,6 +17,7 @@ pub(crate) use base::compile;
 
 use crate::luau::{Guest, Kept, Stack, State, Value};
 use crate::run::{Raise, Run};
+use adapters::ADAPTERS;
 use arguments::Results;
 
 type Function = fn(&mut Stack, &mut Run<'_>) -> Results;
@@ -42,13 +44,14 @@ const FUNCTIONS: &[(&str, Function)] = &[
     ("cjson.encode_max_depth", |stack, run| json::depth(stack, &mut run.json.encode_depth)),
     ("cjson.decode_max_depth", |stack, run| json::depth(stack, &mut run.json.decode_depth)),
     ("cjson.encode_number_precision", json::precision),
-    ("cjson.encode_keep_buffer", |stack, _| json::switch(stack, &mut 1)),
+    ("cjson.encode_keep_buffer", |stack, run| json::switch(stack, &mut run.json.keeps_buffer)),
     ("cjson.encode_invalid_numbers", |stack, run| {
         json::switch(stack, &mut run.json.encodes_invalid)
     }),
     ("cjson.decode_invalid_numbers", |stack, run| {
         json::switch(stack, &mut run.json.decodes_invalid)
     }),
+    ("prelude.swap_json_settings", json::swap_settings),
     ("cmsgpack.pack", msgpack_pack::pack),
     ("cmsgpack.unpack", msgpack_unpack::all),
     ("cmsgpack.unpack_one", msgpack_unpack::one),
@@ -79,8 +82,11 @@ pub(crate) fn install(state: &mut State) -> Kept {
         state.stack().put();
     }
     state.stack().set_global(c"natives");
+    for (number, (library, name, _)) in (FUNCTIONS.len()..).zip(ADAPTERS) {
+        state.adapt(library, name, number);
+    }
     state.push_function(0);
-    let compiled = state.stack().push_code(None, include_bytes!("prelude.lua"));
+    let compiled = state.stack().push_code(None, include_bytes!("prelude.lua"), true);
     assert!(compiled.is_ok() && state.call(None), "the prelude fails: {compiled:?}");
     state.freeze();
     state.stack().truncate(1);
@@ -89,12 +95,19 @@ pub(crate) fn install(state: &mut State) -> Kept {
 
 impl Guest for Run<'_> {
     fn call(&mut self, function: usize, stack: &mut Stack) -> Option<usize> {
-        let (path, function) = FUNCTIONS[function];
+        let Some(&(path, function)) = FUNCTIONS.get(function) else {
+            let (.., adapt) = ADAPTERS[function - FUNCTIONS.len()];
+            return adapt(stack, self)
+                .map(|()| 0)
+                .map_err(|raise| push_error(stack, "", raise))
+                .ok();
+        };
         function(stack, self).map_err(|raise| push_error(stack, path, raise)).ok()
     }
 
     fn must_end(&mut self) -> bool {
-        self.step()
+        self.ask_host();
+        self.end.is_some()
     }
 }
 

@@ -9,7 +9,8 @@ local function keep_only(library, names)
 end
 
 local globals, strings, tables, numbers = _G, string, table, math
-local protected, sort, freeze, spread = pcall, table.sort, table.freeze, unpack
+local protected, handled, length = pcall, xpcall, rawlen
+local freeze, pack = table.freeze, table.pack
 
 for path, native in pairs(natives) do
     local library, name = string.match(path, "^(.*)%.(.*)$")
@@ -17,12 +18,21 @@ for path, native in pairs(natives) do
     globals[library][name] = native
 end
 
+local swap_json_settings = globals.prelude.swap_json_settings
+
 keep_only(globals, [[_G assert bit cjson cmsgpack collectgarbage coroutine error gcinfo getmetatable
     ipairs loadstring math next os pairs pcall rawequal rawget rawset redis select setmetatable
     string struct table tonumber tostring type unpack xpcall]])
 keep_only(strings, "byte char find format gmatch gsub len lower match rep reverse sub upper")
 keep_only(tables, "concat foreach foreachi getn insert maxn remove sort")
+keep_only(numbers, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log
+    log10 max min modf pi pow rad random randomseed sin sinh sqrt tan tanh]])
+keep_only(coroutine, "create resume running status wrap yield")
 keep_only(os, "clock")
+
+-- What dialect.rs writes in place of `arg` and `#`.
+globals.__pack = pack
+globals.__length = setmetatable({}, freeze({ __pow = function(_, value) return length(value) end }))
 
 for name, value in pairs({
     LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
@@ -48,6 +58,11 @@ function globals.pcall(...)
     return caught(protected(...))
 end
 
+-- It passes no arguments on.
+function globals.xpcall(body, handler)
+    return handled(body, handler)
+end
+
 function globals.load(reader)
     local pieces = {}
     for piece in reader do
@@ -57,16 +72,60 @@ function globals.load(reader)
     return loadstring(table.concat(pieces))
 end
 
--- Time is looked at between calls, so that none of them may take hours.
 local function ascending(one, other) return one < other end
 
--- A call from one native function to another is not seen.
-local function seen(callback)
-    return function(one, other) return (callback(one, other)) end
+-- Quicksort with the median of three, and the comparisons of Lua 5.1: equal items end up in the
+-- same order. Luau's own turns to heapsort, and cannot be interrupted.
+local function quicksort(list, low, high, less)
+    while low < high do
+        if less(list[high], list[low]) then list[low], list[high] = list[high], list[low] end
+        if high - low == 1 then return end
+        local middle = (low + high) // 2
+        if less(list[middle], list[low]) then
+            list[low], list[middle] = list[middle], list[low]
+        elseif less(list[high], list[middle]) then
+            list[high], list[middle] = list[middle], list[high]
+        end
+        if high - low == 2 then return end
+        local pivot, up, down = list[middle], low, high - 1
+        list[middle], list[down] = list[down], pivot
+        while true do
+            repeat
+                up += 1
+                local is_before = less(list[up], pivot)
+                if is_before and up > high then error("invalid order function for sorting", 0) end
+            until not is_before
+            repeat
+                down -= 1
+                local is_behind = less(pivot, list[down])
+                if is_behind and down < low then error("invalid order function for sorting", 0) end
+            until not is_behind
+            if down < up then break end
+            list[up], list[down] = list[down], list[up]
+        end
+        list[high - 1], list[up] = list[up], list[high - 1]
+        if up - low < high - up then
+            quicksort(list, low, up - 1, less)
+            low = up + 1
+        else
+            quicksort(list, up + 1, high, less)
+            high = up - 1
+        end
+    end
 end
 
 function tables.sort(list, order)
-    sort(list, order and seen(order) or ascending)
+    if type(list) ~= "table" then
+        error("bad argument #1 to 'sort' (table expected, got " .. type(list) .. ")", 2)
+    elseif order ~= nil and type(order) ~= "function" then
+        error("bad argument #2 to 'sort' (function expected, got " .. type(order) .. ")", 2)
+    end
+    quicksort(list, 1, length(list), order or ascending)
+end
+
+-- Time is looked at between calls, but a call from one native function to another is not seen.
+local function seen(callback)
+    return function(one, other) return (callback(one, other)) end
 end
 
 for _, name in ipairs({ "foreach", "foreachi" }) do
@@ -85,34 +144,36 @@ for name, library in pairs({ max = numbers, min = numbers, char = strings, forma
     end
 end
 
-for _, name in ipairs({ "find", "gmatch", "gsub", "match" }) do
-    local search = strings[name]
-    strings[name] = function(text, pattern, ...)
-        local are_strings = type(text) == "string" and type(pattern) == "string"
-        if are_strings and #text * (#pattern - 32) > 2 ^ 28 then
-            error("the pattern is too long for a string of this length", 2)
-        end
-        return search(text, pattern, ...)
-    end
-end
+function tables.setn() error("'setn' is obsolete", 2) end
+function strings.dump() error("unable to dump given function", 2) end
 
--- Luau spreads a million values, Redis 8000: Dramatiq tries until it fails, at each start.
-function globals.unpack(list, first, last)
-    if type(list) ~= "table" then
-        error("invalid argument #1 to 'unpack' (table expected, got " .. type(list) .. ")", 2)
-    end
-    local count = (tonumber(last) or #list) - (tonumber(first) or 1) + 1
-    if count >= 8000 then error("too many results to unpack", 2) end
-    return spread(list, first, last)
-end
+local json = globals.cjson
+json._NAME, json._VERSION = "cjson", "2.1.0"
+globals.cmsgpack._NAME, globals.cmsgpack._VERSION = "cmsgpack", "lua-cmsgpack 0.4.0"
 
-function globals.cjson.new() return cjson end
+-- The native functions have one set of settings: an instance lends them its own for each call.
+function json.new()
+    local instance, settings = {}, nil
+    local function finish(shared, ok, ...)
+        settings = swap_json_settings(shared)
+        if not ok then error(..., 3) end
+        return ...
+    end
+    for name, value in pairs(json) do
+        local is_native = type(value) == "function" and name ~= "new"
+        instance[name] = is_native and function(...)
+            return finish(swap_json_settings(settings), protected(value, ...))
+        end or value
+    end
+    return instance
+end
 
 globals._VERSION, globals.server = "Lua 5.1", globals.redis
 strings.gfind, numbers.mod = strings.gmatch, numbers.fmod
 
 setmetatable(globals, freeze({
     __index = function(_, name)
-        error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+        local quoted = "'" .. tostring(name) .. "'"
+        error("Script attempted to access nonexistent global variable " .. quoted, 2)
     end,
 }))

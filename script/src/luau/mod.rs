@@ -12,4 +12,4 @@ mod tests;
 
 pub(crate) use stack::{Kept, Stack, Value};
 pub use state::MEMORY_BYTES_MAX;
-pub(crate) use state::{Guest, HEAP_BYTES_MAX, State};
+pub(crate) use state::{Guest, HEAP_BYTES_MAX, STEPS_PER_LOOK, State};

@@ -2,16 +2,19 @@
  * aborts on panics. So Luau calls these, they call Rust, and they raise once that has returned. */
 
 typedef struct lua_State lua_State;
+typedef int (*lua_CFunction)(lua_State *);
 
 /* How `Control` in state.rs begins. */
 struct entries {
     int (*call)(lua_State *);
     int (*must_end)(lua_State *, int may_collect);
+    lua_CFunction (*adapted)(lua_State *);
+    int steps_left;
 };
 
 /* How Luau's own struct begins. */
 struct lua_Callbacks {
-    const struct entries *userdata;
+    struct entries *userdata;
 };
 
 struct lua_Callbacks *lua_callbacks(lua_State *);
@@ -27,8 +30,17 @@ int piccolo_call(lua_State *state) {
     return results;
 }
 
+/* Rust rewrites the arguments, then the function of Luau runs in the same frame. */
+int piccolo_adapt(lua_State *state) {
+    piccolo_call(state);
+    return lua_callbacks(state)->userdata->adapted(state)(state);
+}
+
 static inline void end_if_due(lua_State *state, int may_collect) {
-    if (lua_callbacks(state)->userdata->must_end(state, may_collect)) {
+    struct entries *entries = lua_callbacks(state)->userdata;
+    if (entries->steps_left > 1) {
+        entries->steps_left--;
+    } else if (entries->must_end(state, may_collect)) {
         lua_rawcheckstack(state, 1);
         lua_pushnil(state);
         lua_error(state);

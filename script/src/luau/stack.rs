@@ -7,9 +7,29 @@ use std::ptr;
 
 use mlua_sys as ffi;
 
-/// Bytes of code up to which constants are folded. That takes time and memory by the square of the
-/// length, outside all limits.
-const OPTIMIZED_BYTES_MAX: usize = 8 << 10;
+/// Globals that the optimizer must look up at each use. Of any other it takes the fields once, when
+/// the code is loaded; and it runs the functions of Luau's libraries though these were removed.
+const LOOKED_UP: [&CStr; 6] = [c"KEYS", c"ARGV", c"bit32", c"buffer", c"integer", c"vector"];
+/// Functions that are removed or adapted, and that the optimizer would bypass with a fast call. The
+/// fast calls of `string.sub` and `string.byte` take only positions that need no adapter.
+const NOT_BUILT_IN: [&CStr; 13] = [
+    c"typeof",
+    c"rawlen",
+    c"unpack",
+    c"table.unpack",
+    c"math.log",
+    c"math.ldexp",
+    c"math.clamp",
+    c"math.sign",
+    c"math.round",
+    c"math.lerp",
+    c"math.isnan",
+    c"math.isinf",
+    c"math.isfinite",
+];
+/// Stands before all code. Behind a statement `--!optimize` is a comment like any other. Where
+/// `setfenv` is named, each evaluation of a function expression makes a new closure, as in Lua 5.1.
+const PREAMBLE: &[u8] = b"if false then setfenv() end ";
 /// Bytes of a string that spells a number at most: one call may read very many.
 const NUMBER_BYTES_MAX: usize = 512;
 
@@ -165,6 +185,24 @@ impl Stack {
         self.last()
     }
 
+    /// The length of a table, without metamethods.
+    pub(crate) fn length(&self, table: usize) -> usize {
+        // SAFETY: it is a table.
+        unsafe { ffi::lua_objlen(self.0, self.table(table)) }
+    }
+
+    /// Gives a table under one number what it has under another, unless it is frozen.
+    pub(crate) fn copy_item(&mut self, table: usize, from: i32, to: i32) {
+        let index = self.table(table);
+        // SAFETY: it is a table, and written only if it may be.
+        unsafe {
+            if ffi::lua_getreadonly(self.0, index) == 0 {
+                ffi::lua_rawgeti_(self.0, index, from);
+                ffi::lua_rawseti_(self.0, index, to);
+            }
+        }
+    }
+
     /// Shows `visit` each key of a table by its place; its value lies behind it.
     pub(crate) fn for_pairs<E>(
         &mut self,
@@ -228,15 +266,21 @@ impl Stack {
     }
 
     /// Compiles code and pushes it as a function. Without a name it has no lines in errors.
-    pub(crate) fn push_code(&mut self, name: Option<&CStr>, code: &[u8]) -> Result<(), String> {
-        // A field of any other global is looked up once, when the code is loaded.
-        let changing = [c"KEYS".as_ptr(), c"ARGV".as_ptr(), ptr::null()];
+    pub(crate) fn push_code(
+        &mut self,
+        name: Option<&CStr>,
+        code: &[u8],
+        optimizes: bool,
+    ) -> Result<(), String> {
+        let [looked_up, not_built_in] = [&LOOKED_UP[..], &NOT_BUILT_IN].map(|names| {
+            names.iter().map(|name| name.as_ptr()).chain([ptr::null()]).collect::<Vec<_>>()
+        });
         let mut options = ffi::lua_CompileOptions::default();
-        (options.mutableGlobals, options.debugLevel) = (changing.as_ptr(), name.is_some().into());
-        options.optimizationLevel = (code.len() <= OPTIMIZED_BYTES_MAX).into();
-        // Behind a statement `--!optimize` is a comment like any other.
-        let code = &[b"do end ", code].concat();
-        // SAFETY: the list ends in a null and outlives the call. Only what the compiler has made is
+        options.mutableGlobals = looked_up.as_ptr();
+        options.disabledBuiltins = not_built_in.as_ptr();
+        (options.optimizationLevel, options.debugLevel) = (optimizes.into(), name.is_some().into());
+        let code = &[PREAMBLE, code].concat();
+        // SAFETY: the lists end in a null and outlive the call. Only what the compiler has made is
         // loaded, and both catch their own errors.
         let status = unsafe {
             let made = ffi::luau_compile(code, options);

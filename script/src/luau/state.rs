@@ -4,7 +4,7 @@
 
 use std::alloc::{self, Layout};
 use std::cell::Cell;
-use std::ffi::{c_int, c_void};
+use std::ffi::{CStr, c_int, c_void};
 use std::ptr::{self, NonNull};
 
 use mlua_sys as ffi;
@@ -19,6 +19,9 @@ const COLLECTED_BYTES: usize = MEMORY_BYTES_MAX / 4 * 5;
 pub(crate) const HEAP_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 /// While a block is longer, each instruction is a step: one on a long string takes milliseconds.
 const SHORT_BYTES_MAX: usize = 128 << 10;
+/// Calls, returns and rounds of loops between two questions whether time is up. A short script
+/// never asks, and one step may take milliseconds.
+pub(crate) const STEPS_PER_LOOK: c_int = 16;
 /// Arguments of a function in Rust at most. Luau raises an error at a million values of one call.
 const ARGUMENTS_MAX: usize = 500_000;
 /// What `malloc` would give.
@@ -26,8 +29,10 @@ const ALIGNMENT: usize = 16;
 
 unsafe extern "C-unwind" {
     fn piccolo_call(thread: *mut ffi::lua_State) -> c_int;
+    fn piccolo_adapt(thread: *mut ffi::lua_State) -> c_int;
     fn piccolo_interrupt(thread: *mut ffi::lua_State, collector: c_int);
     fn piccolo_step(thread: *mut ffi::lua_State, about: *mut ffi::lua_Debug);
+    safe fn piccolo_link_numbers();
 }
 
 /// Whom code that runs comes back to.
@@ -36,7 +41,7 @@ pub(crate) trait Guest {
     /// its results; `None` raises the last value.
     fn call(&mut self, function: usize, stack: &mut Stack) -> Option<usize>;
 
-    /// Asked at every call, return and round of a loop; beside long values at every instruction.
+    /// Asked every [`STEPS_PER_LOOK`] steps; beside long values each instruction is one.
     fn must_end(&mut self) -> bool;
 }
 
@@ -47,11 +52,14 @@ pub(crate) struct State {
     control: NonNull<Control>,
 }
 
-/// What the functions that Luau calls have to know. `raise.c` reads the first two fields.
+/// What the functions that Luau calls have to know. `raise.c` reads the first four fields.
 #[repr(C)]
 struct Control {
     call: unsafe extern "C" fn(*mut ffi::lua_State) -> c_int,
     must_end: unsafe extern "C" fn(*mut ffi::lua_State, c_int) -> c_int,
+    adapted: unsafe extern "C" fn(*mut ffi::lua_State) -> Option<ffi::lua_CFunction>,
+    /// Until `must_end` is called. `raise.c` counts it down to 1.
+    steps_left: Cell<c_int>,
     /// Points to a `&mut dyn Guest` while code in Lua runs, and is taken out while the guest does.
     guest: Cell<Option<NonNull<c_void>>>,
     bytes: Cell<usize>,
@@ -80,9 +88,19 @@ unsafe impl Send for State {}
 impl State {
     /// One with the libraries of Luau.
     pub(crate) fn new() -> Self {
-        let (guest, bytes, is_starved, long_blocks, callbacks) = Default::default();
-        let control =
-            Box::new(Control { call, must_end, guest, bytes, is_starved, long_blocks, callbacks });
+        piccolo_link_numbers();
+        let (steps_left, guest, bytes, is_starved, long_blocks, callbacks) = Default::default();
+        let control = Box::new(Control {
+            call,
+            must_end,
+            adapted,
+            steps_left,
+            guest,
+            bytes,
+            is_starved,
+            long_blocks,
+            callbacks,
+        });
         let control = NonNull::from(Box::leak(control));
         // SAFETY: the control outlives the state, and refuses no memory while it has no guest.
         unsafe {
@@ -108,6 +126,24 @@ impl State {
         unsafe { ffi::lua_pushcclosure(self.stack.thread(), piccolo_call, 1) }
     }
 
+    /// Has the guest's function of this number rewrite the arguments of a function of Luau, which
+    /// must not have upvalues or yield.
+    pub(crate) fn adapt(&mut self, library: &CStr, name: &CStr, number: usize) {
+        let (thread, top) = (self.stack.thread(), self.stack.top());
+        // SAFETY: the globals are a table.
+        unsafe { ffi::lua_rawgetfield(thread, ffi::LUA_GLOBALSINDEX, library.as_ptr()) };
+        self.stack.push(Value::Number(number as f64));
+        self.stack.push_field(top + 1, name);
+        // SAFETY: the two upvalues lie on the stack, above a table that is not frozen yet. Luau
+        // copies the name.
+        unsafe {
+            assert!(ffi::lua_tocfunction(thread, -1).is_some(), "{name:?} is no native function");
+            ffi::lua_pushcclosurek(thread, piccolo_adapt, name.as_ptr(), 2, None);
+            ffi::lua_rawsetfield(thread, -2, name.as_ptr());
+        }
+        self.stack.truncate(top);
+    }
+
     /// From now on no code changes a global, or a table that is one.
     pub(crate) fn freeze(&mut self) {
         // SAFETY: the state lives.
@@ -120,6 +156,7 @@ impl State {
         assert_eq!(self.stack.top(), 2, "a handler of errors, and a function");
         let control = self.control();
         control.is_starved.set(false);
+        control.steps_left.set(STEPS_PER_LOOK);
         control.guest.set(guest.as_mut().map(|guest| NonNull::from(guest).cast()));
         // SAFETY: both values are there, errors end here, and the guest outlives the call.
         let status = unsafe { ffi::lua_pcall(self.stack.thread(), 0, 1, 1) };
@@ -170,7 +207,7 @@ unsafe fn with_guest<R>(
 }
 
 unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
-    let run = |guest: &mut dyn Guest, _: &Control| {
+    let run = |guest: &mut dyn Guest, control: &Control| {
         // SAFETY: the thread waits for this, the guest is taken out, and each function has its
         // number as an upvalue.
         let (mut stack, function) =
@@ -182,10 +219,19 @@ unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
         }
         let results = guest.call(function as usize, &mut stack);
         assert!(results.unwrap_or(1) <= stack.top(), "results that are not there");
+        if results.is_none() {
+            // The error may be the end of the run, which the script must not catch.
+            control.steps_left.set(0);
+        }
         results.map_or(-1, |results| results as c_int)
     };
     // SAFETY: Luau calls with a thread of the state.
     unsafe { with_guest(thread, run) }.unwrap_or(0)
+}
+
+unsafe extern "C" fn adapted(thread: *mut ffi::lua_State) -> Option<ffi::lua_CFunction> {
+    // SAFETY: a closure of `State::adapt` runs, which has the function as its second upvalue.
+    unsafe { ffi::lua_tocfunction(thread, ffi::lua_upvalueindex(2)) }
 }
 
 unsafe extern "C" fn must_end(thread: *mut ffi::lua_State, may_collect: c_int) -> c_int {
@@ -195,7 +241,10 @@ unsafe extern "C" fn must_end(thread: *mut ffi::lua_State, may_collect: c_int) -
             unsafe { Stack::of(thread) }.collect();
             control.is_starved.set(control.bytes.get() > MEMORY_BYTES_MAX);
         }
-        control.is_starved.get() || guest.must_end()
+        let must_end = control.is_starved.get() || guest.must_end();
+        let is_urgent = must_end || control.bytes.get() > COLLECTED_BYTES;
+        control.steps_left.set(if is_urgent { 0 } else { STEPS_PER_LOOK });
+        must_end
     };
     // SAFETY: Luau calls with a thread of the state.
     unsafe { with_guest(thread, ask) }.unwrap_or(false).into()
@@ -213,6 +262,9 @@ unsafe extern "C" fn allocate(
     let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT);
     let (Ok(old), Ok(new)) = (layout(old_bytes), layout(new_bytes)) else { return ptr::null_mut() };
     let bytes = control.bytes.get() - old_bytes + new_bytes;
+    if bytes > COLLECTED_BYTES {
+        control.steps_left.set(0);
+    }
     if bytes > HEAP_BYTES_MAX && new_bytes > old_bytes {
         control.is_starved.set(true);
         if control.guest.get().is_some() {

@@ -13,7 +13,7 @@ use crate::command::bad_argument::BadArgument;
 use crate::command::in_slot;
 use crate::command::spec::{Command, Flags, Place, Refuse, SessionCommand};
 use crate::command::time::TimeSource;
-use crate::command::{databases, missing, registry};
+use crate::command::{databases, docs, help, missing, registry};
 use crate::keyspace::Keyspace;
 use crate::measures::scripts::ScriptGauges;
 use crate::resp::{Args, Reply, Span};
@@ -102,6 +102,7 @@ pub(super) struct Reach<'a, 'k> {
     pub(super) terms: Terms,
     pub(super) timer: &'a mut Timer,
     pub(super) time: &'a TimeSource,
+    pub(super) last_save: u64,
     pub(super) draws: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
     /// Of the slot before the first write of this script, or of another of its transaction.
@@ -190,6 +191,10 @@ impl Reach<'_, '_> {
             (Place::Session(C::Ping), 1) => reply.status("PONG"),
             (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
             (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
+            (Place::Session(C::LastSave), _) => reply.integer(self.last_save as i64),
+            (Place::Session(C::Command), _) => docs::command(args, reply),
+            (Place::Container(_), _) if command.name == "command" => docs::command(args, reply),
+            (Place::Session(C::Help), _) => help::write(args, reply),
             (Place::Session(C::Select), _) => {
                 self.keyspace.select(databases::beside(self.keyspace.database(), args.get(1))?);
                 reply.ok();

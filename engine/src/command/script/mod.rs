@@ -34,6 +34,8 @@ pub(crate) struct Scripts {
     pub(crate) timer: Timer,
     /// Answers TIME, inside scripts and outside.
     pub(crate) time: TimeSource,
+    /// What LASTSAVE answers. The shard renews it 20 times a second.
+    pub(crate) last_save: u64,
     /// Whether a script has run in this execution.
     has_run: bool,
     /// Whether one of them was aborted.
@@ -65,8 +67,8 @@ pub(crate) fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usiz
 }
 
 impl Scripts {
-    pub(crate) fn new(seed: u64, gauges: Arc<ScriptGauges>) -> Self {
-        Self { draws: seed, gauges, ..Self::default() }
+    pub(crate) fn new(seed: u64, began: UnixMillis, gauges: Arc<ScriptGauges>) -> Self {
+        Self { draws: seed, last_save: began.0 / 1000, gauges, ..Self::default() }
     }
 
     /// Says what is wrong with a text, if it is no script.
@@ -176,6 +178,7 @@ impl Scripts {
             terms,
             timer,
             time,
+            last_save: self.last_save,
             draws,
             gauges,
             bytes_before,

@@ -10,7 +10,8 @@ const LOOK: Duration = Duration::from_micros(100);
 pub struct ScriptTime {
     /// Of one script, or of those of one transaction together; with zero none is run.
     pub max: Duration,
-    /// CPU time of the calling thread. Without a clock, steps are counted: the same in every replay.
+    /// CPU time of the calling thread. Without a clock, steps are counted: the same in every
+    /// replay.
     pub clock: Option<fn() -> Duration>,
 }
 

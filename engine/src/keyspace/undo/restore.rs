@@ -46,7 +46,7 @@ fn restore(
         }
         Old::Patched { len, parts } => restore_patched(table, hash, &entry, len, &parts),
         Old::Collection(collection) => {
-            table.put_collection(hash, key, collection, expires, version)
+            table.put_collection(hash, key, collection, expires, version);
         }
         Old::Edited(inverse) => {
             let collection = inverse.apply(table.take_collection(hash, key), hasher);

@@ -104,7 +104,7 @@ impl Group {
     fn new(database: u8) -> Self {
         let mut group = Self {
             database: Database::new(database).unwrap(),
-            scripts: Scripts::new(0, Arc::default()),
+            scripts: Scripts::new(0, UnixMillis(0), Arc::default()),
             version: Version::ZERO,
             now: UnixMillis(1000),
             leader: Tables::new(),

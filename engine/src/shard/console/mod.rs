@@ -21,6 +21,7 @@ mod topology;
 mod transaction;
 
 use crate::shard::mesh::errand::Baseline;
+pub(crate) use persistence::last_save;
 use topology::TopologyCache;
 
 /// What a shard remembers for such commands.

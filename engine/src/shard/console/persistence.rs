@@ -47,7 +47,7 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
 }
 
 /// The second up to which all that the node holds is on disk; without a disk, when it began.
-pub(super) fn last_save(context: &Context) -> u64 {
+pub(crate) fn last_save(context: &Context) -> u64 {
     let saved = context.shared.iter().map(|shared| shared.journal.saved_until.get());
     saved.min().unwrap_or(0).max(context.began_wall.0) / 1000
 }

@@ -65,7 +65,7 @@ impl Dialogue<'_> {
                 }
             }
             SessionCommand::Time => {
-                self.slots.scripts.time.write(self.around.context.now.wall, reply)
+                self.slots.scripts.time.write(self.around.context.now.wall, reply);
             }
             _ => reply.error("ERR Command not allowed inside a transaction"),
         }

@@ -98,7 +98,11 @@ impl Slots {
             feed: ChangeFeed::default(),
             eviction: Eviction::default(),
             marks,
-            scripts: Box::new(Scripts::new(seed, context.published().scripts.clone())),
+            scripts: Box::new(Scripts::new(
+                seed,
+                context.began_wall,
+                context.published().scripts.clone(),
+            )),
             gates: Gates::default(),
             busy: SlotSet::default(),
             allowance: Allowance::default(),

@@ -1,0 +1,44 @@
+//! Where Luau differs from Lua 5.1, scripts still get the results of Redis.
+
+use piccolo_schema::time::UnixMillis;
+
+use crate::ours::Node;
+use crate::redis::{Redis, words};
+
+/// Joins the values that a script returns.
+const SHOW: &str = "local function show(...)
+    local texts = {}
+    for n = 1, select('#', ...) do texts[n] = tostring((select(n, ...))) end
+    return {ok = table.concat(texts, ' | ')}
+end";
+
+/// Checks each script of `lua.txt`: as it is, and too long for Luau's optimizer.
+fn check_all(mut ask: impl FnMut(&[Vec<u8>]) -> Vec<u8>) {
+    let mut wrong = Vec::new();
+    let text = include_str!("lua.txt");
+    let cases = text.split("\n\n").skip(1).map(|case| case.split_once("\n=>").expect("a reply"));
+    for (code, expected) in cases {
+        for padding in [0, 9000] {
+            let script = format!("{SHOW} return show((function() {code} end)()){:padding$}", "");
+            let reply = String::from_utf8(ask(&words(["EVAL", &script, "0"]))).expect("text");
+            if reply.strip_prefix('+').unwrap_or("error").trim() != expected.trim() {
+                wrong.push(format!("{code}\n  {padding} spaces: {reply}  expected: {expected}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn scripts_get_the_results_of_lua_5_1() {
+    let mut node = Node::start(UnixMillis(1));
+    check_all(|words| node.ask(words));
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn the_expected_results_are_those_of_redis() {
+    let redis = Redis::start("lua");
+    let mut connection = redis.connect();
+    check_all(|words| connection.ask(words));
+}

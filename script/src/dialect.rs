@@ -1,0 +1,147 @@
+//! Rewrites a script where Luau would read valid Lua 5.1 in another way. Lines keep their numbers.
+//!
+//! The names that are inserted are defined in `libraries/prelude.lua`.
+
+use std::borrow::Cow;
+
+use crate::lexer::{Token, next_token};
+
+/// Bytes of code up to which it is optimized. Folding constants takes time and memory by the square
+/// of the length, outside all limits.
+const OPTIMIZED_BYTES_MAX: usize = 8 << 10;
+/// Functions up to which code is optimized. Luau follows every path through their upvalues, of
+/// which each function can double the number.
+const OPTIMIZED_FUNCTIONS_MAX: usize = 18;
+
+/// Code for Luau's compiler.
+pub(crate) struct Source<'a> {
+    pub(crate) code: Cow<'a, [u8]>,
+    pub(crate) may_optimize: bool,
+}
+
+/// Replaces so many bytes at an offset.
+struct Edit {
+    at: usize,
+    bytes: usize,
+    text: &'static str,
+}
+
+/// A function whose `end` has not been read yet.
+#[derive(Default)]
+struct Function {
+    /// Open blocks outside it.
+    blocks: usize,
+    /// The offset behind its parameters, once they are read.
+    body: Option<usize>,
+    is_vararg: bool,
+    uses_dots: bool,
+    mentions_arg: bool,
+}
+
+#[derive(Default)]
+struct Rewriter {
+    edits: Vec<Edit>,
+    open_functions: Vec<Function>,
+    blocks: usize,
+    functions: usize,
+}
+
+/// Returns code that means in Luau what `code` means in Lua 5.1.
+pub(crate) fn translate(code: &[u8]) -> Source<'_> {
+    let mentions_len = code.windows(5).any(|word| word == b"__len");
+    let (mut rewriter, mut rest, mut previous) = (Rewriter::default(), code, &b""[..]);
+    // For each open bracket: whether it is that of an interpolated string.
+    let mut brackets = Vec::new();
+    let (mut has_three, mut has_exponent) = (false, false);
+    while let Some((token, text)) = next_token(&mut rest, brackets.last() == Some(&true)) {
+        let at = code.len() - rest.len() - text.len();
+        match (token, text) {
+            (Token::Open | Token::Interpolation, _) => brackets.push(token != Token::Open),
+            (Token::Close, _) => _ = brackets.pop(),
+            (Token::String, [b'"' | b'\'', ..]) => rewriter.remove_new_escapes(at, text),
+            // Lua 5.1 ignores `__len` of tables. `^` takes the same operand as `#`.
+            (Token::Link, b"#") if mentions_len => rewriter.edit(at, 1, " __length^"),
+            _ => {}
+        }
+        rewriter.track_functions(text, at, rest);
+        has_three |= text == b"3";
+        has_exponent |= previous == b"^" && (text == b"3" || !text[0].is_ascii_digit());
+        previous = text;
+    }
+    // The optimizer makes two multiplications of `x^3`, which round twice.
+    let may_optimize = code.len() <= OPTIMIZED_BYTES_MAX
+        && rewriter.functions <= OPTIMIZED_FUNCTIONS_MAX
+        && !(has_three && has_exponent);
+    Source { code: rewriter.apply(code), may_optimize }
+}
+
+impl Rewriter {
+    fn edit(&mut self, at: usize, bytes: usize, text: &'static str) {
+        self.edits.push(Edit { at, bytes, text });
+    }
+
+    /// In Lua 5.1 `\u`, `\x` and `\z` stand for their letters.
+    fn remove_new_escapes(&mut self, at: usize, string: &[u8]) {
+        let mut bytes = (at..).zip(string);
+        while let Some((backslash, _)) = bytes.find(|(_, byte)| **byte == b'\\') {
+            if let Some((_, b'u' | b'x' | b'z')) = bytes.next() {
+                self.edit(backslash, 1, "");
+            }
+        }
+    }
+
+    /// Takes the text of the next token, which `rest` follows.
+    fn track_functions(&mut self, text: &[u8], at: usize, rest: &[u8]) {
+        match (text, self.open_functions.last_mut()) {
+            (b"function", _) => {
+                self.open_functions.push(Function { blocks: self.blocks, ..Function::default() });
+                self.functions += 1;
+                self.blocks += 1;
+            }
+            (b"do" | b"if" | b"repeat", _) => self.blocks += 1,
+            (b"end" | b"until", _) => self.end_block(),
+            (b"arg", Some(function)) => function.mentions_arg = true,
+            (b"..", Some(function)) if rest.starts_with(b".") => match function.body {
+                Some(_) => function.uses_dots = true,
+                None => function.is_vararg = true,
+            },
+            (b")", Some(function @ Function { body: None, .. })) => {
+                function.body = Some(at + 1);
+                // Nothing can be inserted before one of Luau's return types.
+                function.is_vararg &= !rest.trim_ascii_start().starts_with(b":");
+            }
+            _ => {}
+        }
+    }
+
+    /// In Lua 5.1 a vararg function has a local `arg`: its arguments, or nil if it uses `...`.
+    fn end_block(&mut self) {
+        self.blocks = self.blocks.saturating_sub(1);
+        let blocks = self.blocks;
+        let Some(function) = self.open_functions.pop_if(|open| open.blocks == blocks) else {
+            return;
+        };
+        if let Some(outer) = self.open_functions.last_mut() {
+            outer.mentions_arg |= function.mentions_arg;
+        }
+        if let Function { body: Some(at), is_vararg: true, mentions_arg: true, .. } = function {
+            let text = if function.uses_dots { "local arg;" } else { "local arg=__pack(...);" };
+            self.edit(at, 0, text);
+        }
+    }
+
+    fn apply(mut self, code: &[u8]) -> Cow<'_, [u8]> {
+        if self.edits.is_empty() {
+            return code.into();
+        }
+        self.edits.sort_by_key(|edit| (edit.at, edit.bytes));
+        let (mut edited, mut copied) = (Vec::with_capacity(code.len()), 0);
+        for Edit { at, bytes, text } in self.edits {
+            edited.extend_from_slice(&code[copied..at]);
+            edited.extend_from_slice(text.as_bytes());
+            copied = at + bytes;
+        }
+        edited.extend_from_slice(&code[copied..]);
+        edited.into()
+    }
+}

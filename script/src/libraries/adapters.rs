@@ -1,0 +1,231 @@
+//! Rewrites the arguments of Luau's library functions, so that they give the results of Lua 5.1.
+//!
+//! An argument of the wrong type is left as it is, for Luau to refuse.
+
+#![expect(clippy::unnecessary_wraps, reason = "they stand in one table")]
+
+use std::ffi::CStr;
+
+use super::arguments::{RESULTS_MAX, text};
+use crate::luau::{Stack, Value};
+use crate::number::truncated;
+use crate::run::{Raise, Run};
+
+type Adapter = fn(&mut Stack, &mut Run<'_>) -> Result<(), Raise>;
+
+/// A string's length times that of a pattern beyond [`PATTERN_BYTES_FREE`] at most: a search cannot
+/// be interrupted while it compares one item of the pattern.
+const SEARCH_COST_MAX: usize = 1 << 28;
+const PATTERN_BYTES_FREE: usize = 32;
+
+/// Bytes of a string from which on `%s` does not pass it through C (source: Lua 5.1, `str_format`).
+const FORMATTED_BYTES_END: usize = 100;
+
+/// Each by the library and the name of its function.
+pub(super) const ADAPTERS: &[(&CStr, &CStr, Adapter)] = &[
+    (c"_G", c"tostring", tostring),
+    (c"_G", c"unpack", unpack),
+    (c"math", c"ldexp", |stack, _| wrap(stack, &[2])),
+    (c"math", c"log", log),
+    (c"string", c"byte", clamp_positions),
+    (c"string", c"find", find),
+    (c"string", c"format", format),
+    (c"string", c"gmatch", |stack, _| pattern(stack)),
+    (c"string", c"gsub", gsub),
+    (c"string", c"match", |stack, _| clamp_start(stack).and_then(|()| pattern(stack))),
+    (c"string", c"rep", |stack, _| wrap(stack, &[2])),
+    (c"string", c"sub", clamp_positions),
+    (c"table", c"concat", |stack, _| wrap(stack, &[3, 4])),
+    (c"table", c"insert", insert),
+    (c"table", c"remove", |stack, _| wrap(stack, &[2])),
+];
+
+/// Lua 5.1 converts counts and indices to 64 bits, and keeps the lower 32.
+fn wrap(stack: &mut Stack, places: &[usize]) -> Result<(), Raise> {
+    for &place in places {
+        convert(stack, place, |integer| integer as i32);
+    }
+    Ok(())
+}
+
+/// Positions in strings keep all 64 bits there.
+fn clamp_positions(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), Raise> {
+    for place in [2, 3] {
+        convert(stack, place, |position| position.clamp(i32::MIN.into(), i32::MAX.into()) as i32);
+    }
+    Ok(())
+}
+
+/// A search that starts beyond the end starts at the end.
+fn clamp_start(stack: &mut Stack) -> Result<(), Raise> {
+    let end = text(stack, 1).map_or(0, |text| text.len()) as i64 + 1;
+    convert(stack, 3, |position| position.clamp(i32::MIN.into(), end) as i32);
+    Ok(())
+}
+
+/// Returns the new argument, if it is a number.
+fn convert(stack: &mut Stack, place: usize, narrow: impl FnOnce(i64) -> i32) -> Option<i32> {
+    let integer = truncated(stack.number(place)?);
+    let narrowed = narrow(integer);
+    if i64::from(narrowed) != integer {
+        stack.replace(place, Value::Number(narrowed.into()));
+    }
+    Some(narrowed)
+}
+
+fn tostring(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), Raise> {
+    if stack.at(1) == Value::Null {
+        stack.replace(1, Value::Text(b"userdata: (nil)"));
+    }
+    Ok(())
+}
+
+/// It takes no base.
+fn log(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), Raise> {
+    stack.truncate(1);
+    Ok(())
+}
+
+/// Luau returns a million values, Redis 7999: Dramatiq tries until it fails, at each start.
+fn unpack(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), Raise> {
+    let [first, last] = [2, 3].map(|place| convert(stack, place, |index| index as i32));
+    if stack.at(1) != Value::Table {
+        return Ok(());
+    }
+    let last = last.map_or_else(|| stack.length(1) as i64, i64::from);
+    if last - i64::from(first.unwrap_or(1)) + 1 >= RESULTS_MAX as i64 {
+        return Err("too many results to unpack".into());
+    }
+    Ok(())
+}
+
+/// Below position 1, Luau does not move the other items up.
+fn insert(stack: &mut Stack, run: &mut Run<'_>) -> Result<(), Raise> {
+    if (stack.top(), stack.at(1)) == (3, Value::Table)
+        && let Some(position @ ..1) = convert(stack, 2, |position| position as i32)
+    {
+        for from in (position..=stack.length(1) as i32).rev() {
+            run.go_on(stack, 0)?;
+            stack.copy_item(1, from, from + 1);
+        }
+    }
+    Ok(())
+}
+
+fn find(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), Raise> {
+    clamp_start(stack)?;
+    let Value::Text(sought) = stack.at(2) else { return Ok(()) };
+    let is_special = before_zero(sought).iter().any(|byte| b"^$*+?.([%-".contains(byte));
+    if is_special && matches!(stack.at(4), Value::Nil | Value::Boolean(false)) {
+        return pattern(stack);
+    }
+    check_search_cost(stack)?;
+    while stack.top() < 4 {
+        stack.push(Value::Nil);
+    }
+    stack.replace(4, Value::Boolean(true));
+    Ok(())
+}
+
+/// In a replacement, `%` before anything but a digit stands for that byte; at the end, for a zero.
+fn gsub(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), Raise> {
+    wrap(stack, &[4])?;
+    if let Value::Text(replacement) = stack.at(3)
+        && replacement.contains(&b'%')
+    {
+        let (mut bytes, mut new) = (replacement.iter().copied(), Vec::new());
+        while let Some(byte) = bytes.next() {
+            match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
+                Some(escaped @ (b'%' | b'0'..=b'9')) => new.extend([byte, escaped]),
+                escaped => new.push(escaped.unwrap_or(byte)),
+            }
+        }
+        stack.replace(3, Value::Text(&new));
+    }
+    pattern(stack)
+}
+
+/// A pattern ends at a zero, and `%g` is no class in it.
+fn pattern(stack: &mut Stack) -> Result<(), Raise> {
+    check_search_cost(stack)?;
+    if let Value::Text(pattern) = stack.at(2)
+        && (pattern.contains(&0) || pattern.windows(2).any(|pair| matches!(pair, b"%g" | b"%G")))
+    {
+        let new = without_graph_class(before_zero(pattern));
+        stack.replace(2, Value::Text(&new));
+    }
+    Ok(())
+}
+
+fn without_graph_class(mut rest: &[u8]) -> Vec<u8> {
+    let (mut new, mut is_in_set) = (Vec::new(), false);
+    while !rest.is_empty() {
+        let bytes = match (rest, is_in_set) {
+            ([b'%', letter @ (b'g' | b'G'), behind @ ..], _) => {
+                // In a set the bare letter could begin a range.
+                new.extend(&[*letter, b'-', *letter][..if is_in_set { 3 } else { 1 }]);
+                rest = behind;
+                continue;
+            }
+            ([b'%', b'b', _, _, ..], false) => 4,
+            ([b'%', _, ..], _) => 2,
+            ([b'[', behind @ ..], false) => {
+                is_in_set = true;
+                let head = 1 + usize::from(behind.starts_with(b"^"));
+                head + usize::from(rest.get(head) == Some(&b']'))
+            }
+            ([b']', ..], true) => {
+                is_in_set = false;
+                1
+            }
+            ([_, b'-', last, ..], true) if *last != b']' => 3,
+            _ => 1,
+        };
+        new.extend_from_slice(&rest[..bytes]);
+        rest = &rest[bytes..];
+    }
+    new
+}
+
+fn check_search_cost(stack: &Stack) -> Result<(), Raise> {
+    if let (Value::Text(text), Value::Text(pattern)) = (stack.at(1), stack.at(2))
+        && text.len() * pattern.len().saturating_sub(PATTERN_BYTES_FREE) > SEARCH_COST_MAX
+    {
+        return Err("the pattern is too long for a string of this length".into());
+    }
+    Ok(())
+}
+
+/// What `%s` and `%c` write ends at a zero, as a string of C does.
+fn format(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), Raise> {
+    let has_zero = |place| match stack.at(place) {
+        Value::Text(text) => text.len() < FORMATTED_BYTES_END && text.contains(&0),
+        _ => false,
+    };
+    let Value::Text(form) = stack.at(1) else { return Ok(()) };
+    if !(2..=stack.top()).any(has_zero) && !form.windows(2).any(|pair| pair == b"%c") {
+        return Ok(());
+    }
+    let (mut form, mut at, mut place) = (form.to_vec(), 0, 1);
+    while let Some(skipped) = form[at..].windows(2).position(|pair| pair[0] == b'%') {
+        at += skipped + 2;
+        place += usize::from(form[at - 1] != b'%');
+        match (form[at - 1], stack.at(place)) {
+            (b's', Value::Text(text)) if text.len() < FORMATTED_BYTES_END => {
+                let head = before_zero(text).to_vec();
+                stack.replace(place, Value::Text(&head));
+            }
+            (b'c', _) if stack.number(place).is_some_and(|code| truncated(code) as u8 == 0) => {
+                form[at - 1] = b's';
+                stack.replace(place, Value::Text(b""));
+            }
+            _ => {}
+        }
+    }
+    stack.replace(1, Value::Text(&form));
+    Ok(())
+}
+
+fn before_zero(text: &[u8]) -> &[u8] {
+    &text[..text.iter().position(|byte| *byte == 0).unwrap_or(text.len())]
+}
