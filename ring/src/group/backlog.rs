@@ -1,9 +1,15 @@
-//! Changes kept until every follower has acknowledged them.
+//! The latest changes of a slot, from which a leader brings a follower up to date without a
+//! snapshot. Followers of a large slot keep a backlog too, since any of them may lead next.
 
 use std::collections::VecDeque;
 
 use piccolo_schema::ids::Version;
-use piccolo_schema::slot_message::{Change, ChangeKind, Changes};
+use piccolo_schema::slot_message::{Change, ChangeKind, Changes, Records};
+
+use super::{Group, Role};
+
+#[cfg(test)]
+mod tests;
 
 /// Bytes of changes that a small slot keeps for its followers. A follower that needs more gets the
 /// slot again; at 61 keys of some hundred bytes per slot a snapshot is no larger than this. All
@@ -13,19 +19,92 @@ const BACKLOG_BYTES_MIN: usize = 16 << 10;
 const SLOT_SHARE: usize = 8;
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
-/// The last changes of a slot, each with the version before it.
+/// A follower keeps a backlog from this slot size on. A smaller snapshot takes milliseconds.
+const FOLLOWER_SLOT_BYTES_MIN: usize = 1 << 20;
+/// A follower cannot see what the other followers have, so its backlog is always full. It keeps a
+/// smaller part of the slot's size: enough for the changes in flight when a leader dies.
+const FOLLOWER_SLOT_SHARE: usize = 64;
+const FOLLOWER_BYTES_MAX: usize = 8 << 20;
+/// Shorter records may be a part of an arena's chunk, and would keep the whole chunk allocated.
+const UNSHARED_BYTES_MIN: usize = 8 << 10;
+
+/// The last changes of a slot, each with the version before it. They have no gap, and the newest
+/// is the replica's last change.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Backlog {
     changes: VecDeque<(Version, Change)>,
     bytes: usize,
-    pub(super) slot_bytes: usize,
+    slot_bytes: usize,
+}
+
+impl Group {
+    /// Says how large the slot is: the more a snapshot costs, the more changes are kept.
+    #[inline]
+    pub fn set_slot_bytes(&mut self, bytes: usize) {
+        match &mut self.role {
+            Role::Leader(reign) => reign.backlog.slot_bytes = bytes,
+            _ if bytes < FOLLOWER_SLOT_BYTES_MIN => self.follower_backlog = None,
+            _ => self.follower_backlog.get_or_insert_default().slot_bytes = bytes,
+        }
+    }
+
+    /// Keeps a change that this follower is about to apply, if the slot is large.
+    #[inline]
+    pub(super) fn keep_in_backlog(&mut self, change: &Change) {
+        if let Some(backlog) = &mut self.follower_backlog {
+            backlog.push_as_follower(self.last, change);
+        }
+    }
+
+    /// A leader that steps down keeps a follower's share of its backlog.
+    pub(super) fn demote_backlog(&mut self) {
+        if let Role::Leader(reign) = &mut self.role
+            && reign.backlog.slot_bytes >= FOLLOWER_SLOT_BYTES_MIN
+        {
+            let mut backlog = std::mem::take(&mut reign.backlog);
+            backlog.limit_to(backlog.follower_bytes_max());
+            backlog.changes.shrink_to_fit();
+            self.follower_backlog = Some(Box::new(backlog));
+        }
+    }
+
+    /// The backlog with which a new leader starts.
+    pub(super) fn promote_backlog(&mut self) -> Backlog {
+        self.follower_backlog.take().map_or_else(Backlog::default, |backlog| *backlog)
+    }
 }
 
 impl Backlog {
     pub(super) fn push(&mut self, prev: Version, change: Change) {
+        self.append(prev, change);
+        self.limit_to((self.slot_bytes / SLOT_SHARE).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX));
+    }
+
+    fn push_as_follower(&mut self, prev: Version, change: &Change) {
+        let kind = match &change.kind {
+            ChangeKind::Data(records) if records.len() < UNSHARED_BYTES_MIN => {
+                ChangeKind::Data(Records::copy_from_slice(records))
+            }
+            other => other.clone(),
+        };
+        self.append(prev, Change { version: change.version, kind });
+        self.limit_to(self.follower_bytes_max());
+    }
+
+    fn follower_bytes_max(&self) -> usize {
+        (self.slot_bytes / FOLLOWER_SLOT_SHARE).min(FOLLOWER_BYTES_MAX)
+    }
+
+    #[inline]
+    fn append(&mut self, prev: Version, change: Change) {
+        // An `Append` names only its first predecessor, so its receiver would not notice a gap.
+        debug_assert!(self.changes.back().is_none_or(|(_, last)| last.version == prev));
         self.bytes += weight(&change);
         self.changes.push_back((prev, change));
-        let bytes_max = (self.slot_bytes / SLOT_SHARE).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX);
+    }
+
+    #[inline]
+    fn limit_to(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
             self.pop();
         }
@@ -44,12 +123,13 @@ impl Backlog {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self::default();
+        *self = Self { slot_bytes: self.slot_bytes, ..Self::default() };
     }
 
-    /// The changes that follow `last`, if all of them are here.
+    /// The changes that follow `last`, if all of them are here. The match must be exact: a version
+    /// between two others may be an uncommitted change of a deposed leader.
     pub(super) fn after(&self, last: Version) -> Option<Changes> {
-        let start = self.changes.iter().position(|(prev, _)| *prev == last)?;
+        let start = self.changes.binary_search_by_key(&last, |(prev, _)| *prev).ok()?;
         Some(self.changes.range(start..).map(|(_, change)| change.clone()).collect())
     }
 

@@ -56,6 +56,7 @@ impl Group {
     }
 
     fn apply(&mut self, change: Change, out: &mut Vec<Effect>) {
+        self.keep_in_backlog(&change);
         self.advance_last(change.version);
         match change.kind {
             ChangeKind::Empty => {}
@@ -109,6 +110,7 @@ impl Group {
             self.config_at = last;
             self.config = config;
             self.void = false;
+            self.follower_backlog = None;
             out.push(Effect::InstallAside);
         } else {
             self.drop_aside(out);
@@ -124,6 +126,7 @@ impl Group {
                 self.last = held.min(self.last);
             }
             self.void = true;
+            self.follower_backlog = None;
             out.push(Effect::Void);
             self.refuse_snapshot(out);
         }

@@ -74,14 +74,6 @@ impl Group {
         self.append_change(ChangeKind::Data(records), Some(behind), out);
     }
 
-    /// Says how large the slot is: the more it costs to send again, the more changes are kept.
-    #[inline]
-    pub fn set_slot_bytes(&mut self, bytes: usize) {
-        if let Role::Leader(reign) = &mut self.role {
-            reign.backlog.slot_bytes = bytes;
-        }
-    }
-
     /// As [`Self::append`], for a change of more than [`CHANGE_BYTES_MAX`]: nobody is sent it, and
     /// everybody who follows gets the slot again, which comes in pieces.
     ///

@@ -41,6 +41,7 @@ pub use support::Support;
 #[cfg(test)]
 pub(crate) use support::Unbroken;
 
+use backlog::Backlog;
 use election::Candidacy;
 use leader::Reign;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
@@ -89,6 +90,8 @@ pub struct Group {
     resigned: Option<Resigned>,
     /// The entries up to `last` were given up: see [`Self::give_up`].
     void: bool,
+    /// Of a large slot, while this replica does not lead. A leader's backlog is in its `Reign`.
+    follower_backlog: Option<Box<Backlog>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -142,6 +145,7 @@ impl Group {
             alone: false,
             leased: Moment(0),
             void: false,
+            follower_backlog: None,
         }
     }
 
@@ -280,6 +284,7 @@ impl Group {
         self.advance_term(term);
         self.alone = false;
         self.leased = Moment(0);
+        self.demote_backlog();
         self.role = Role::Follower { leader, aside: None };
     }
 
@@ -337,7 +342,8 @@ impl Group {
         self.leased = Moment(0);
         let others = self.config.voters.iter().chain(&self.config.learners);
         let others: Vec<NodeId> = others.copied().filter(|node| *node != self.me).collect();
-        self.role = Role::Leader(Box::new(Reign::new(&others, stood_for, self.last)));
+        let reign = Reign::new(&others, stood_for, self.last);
+        self.role = Role::Leader(Box::new(Reign { backlog: self.promote_backlog(), ..reign }));
         out.push(Effect::Leads);
         self.append_change(ChangeKind::Empty, None, out);
         for node in others {

@@ -33,6 +33,8 @@ pub(crate) struct Bounds {
     pub(crate) terms: u32,
     /// Messages under way at most: one more, and any of them is lost.
     pub(crate) in_flight: usize,
+    /// Followers keep a backlog.
+    pub(crate) has_large_slots: bool,
     pub(crate) left: Budget,
 }
 

@@ -84,7 +84,7 @@ const SOUND: &str = "nothing wrong ever happens";
 /// Looks at every state of a world.
 fn exhaust(bounds: Bounds) {
     let begin = || {
-        let model = Checked { bounds, known: Known::new() };
+        let model = Checked { bounds, known: Known::new(bounds.has_large_slots) };
         model.checker().finish_when(HasDiscoveries::AnyFailures)
     };
     // What may happen is counted, so that paths end: depth first needs the least memory.
@@ -124,6 +124,7 @@ const SETTLED: Bounds = Bounds {
     candidates: THREE,
     terms: 2,
     in_flight: 4,
+    has_large_slots: false,
     left: Budget::NONE,
 };
 
@@ -137,6 +138,29 @@ fn elections() {
     let left = Budget { writes: 1, stands: 2, ..Budget::NONE };
     let (terms, in_flight) = (bound(2, 3), bound(2, 4));
     exhaust(Bounds { name: "elections", terms, in_flight, left, ..SETTLED });
+}
+
+/// A node dies with changes in flight, and a new leader sends from the backlog that it kept as a
+/// follower.
+#[test]
+fn backlog_after_failover() {
+    let left = Budget { writes: 2, stands: 1, deaths: 1, ..Budget::NONE };
+    let (name, in_flight) = ("backlog after failover", bound(2, 4));
+    exhaust(Bounds { name, in_flight, has_large_slots: true, left, ..SETTLED });
+}
+
+/// A follower with a backlog gets a snapshot and leads later: it must not send across the gap.
+#[test]
+fn backlog_after_snapshot() {
+    let left = Budget { writes: 2, stands: 1, snapshots: 1, losses: 1, ..Budget::NONE };
+    exhaust(Bounds {
+        name: "backlog after snapshot",
+        candidates: &IDS[2..3],
+        in_flight: bound(1, 2),
+        has_large_slots: true,
+        left,
+        ..SETTLED
+    });
 }
 
 /// Three stand, two of them in the same term.

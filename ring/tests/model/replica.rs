@@ -14,6 +14,9 @@ use crate::{Node, id, node_of};
 /// Both ends of every snapshot see the same ring.
 const RING: u64 = 1;
 
+/// The size of a slot whose followers keep a backlog.
+const LARGE_SLOT_BYTES: usize = 1 << 30;
+
 /// By which the term rises with the era.
 const REVIVAL_TERMS: u32 = 256;
 
@@ -90,11 +93,13 @@ pub(crate) struct Known {
     replicas: Table<Replica>,
     messages: Table<SlotMessage>,
     outcomes: Table<Outcome>,
+    has_large_slots: bool,
 }
 
 impl Known {
-    pub(crate) fn new() -> Self {
-        Self { replicas: Table::new(), messages: Table::new(), outcomes: Table::new() }
+    pub(crate) fn new(has_large_slots: bool) -> Self {
+        let (replicas, messages, outcomes) = (Table::new(), Table::new(), Table::new());
+        Self { replicas, messages, outcomes, has_large_slots }
     }
 
     pub(crate) fn keep(&self, replica: Replica) -> Kept<Replica> {
@@ -124,7 +129,10 @@ impl Known {
                     at.run(effect);
                 }
             }
-            let Acting { replica, led, told, .. } = at;
+            let Acting { mut replica, led, told, .. } = at;
+            if let Some(group) = replica.group.as_mut().filter(|_| self.has_large_slots) {
+                group.set_slot_bytes(LARGE_SLOT_BYTES);
+            }
             Outcome { replica: self.keep(replica), epochs: given.epochs.get(), sent, led, told }
         })
     }

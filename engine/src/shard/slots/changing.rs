@@ -114,6 +114,7 @@ impl Slots {
         seat.table.change(&mut context.counters.tally, slot, |table| {
             apply(table, context.hasher, records, &mut self.graves)
         })?;
+        seat.tell_group_its_size();
         if let Some(disk) = &mut self.feed.disk {
             disk.follow(slot, records);
         }

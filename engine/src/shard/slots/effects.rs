@@ -132,6 +132,7 @@ impl Slots {
                     disk.follow(slot, &[]);
                 }
                 self.replace_table(&mut around.context, place, version, aside);
+                self.seats[place].tell_group_its_size();
                 self.seats[place].calm();
             }
             Effect::Leads => {
@@ -145,6 +146,7 @@ impl Slots {
                 self.marks.wishes.insert(slot);
             }
             Effect::Follows => {
+                self.seats[place].tell_group_its_size();
                 self.learn_own_route(around, place);
                 self.busy.insert(slot);
             }

@@ -93,6 +93,14 @@ impl Seat {
         Some(Stand { era: group.era(), last: group.last() })
     }
 
+    /// The size of the slot decides how many changes its replica keeps in a backlog.
+    #[inline]
+    pub(super) fn tell_group_its_size(&mut self) {
+        if let Some(group) = &mut self.group {
+            group.set_slot_bytes(self.table.bytes());
+        }
+    }
+
     /// Whether this is the place to bring work to: it is executed here, or waits here.
     #[inline]
     pub(crate) fn takes(&self) -> bool {
