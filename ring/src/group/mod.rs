@@ -272,8 +272,7 @@ impl Group {
     #[inline]
     pub fn advance_alone(&mut self, version: Version) {
         assert!(self.alone, "a commit needs a quorum");
-        self.advance_last(version);
-        self.advance_commit(version);
+        self.advance_last_and_commit(version);
     }
 
     fn follow(&mut self, term: Term, leader: NodeId, out: &mut Vec<Effect>) {

@@ -32,7 +32,7 @@ impl Group {
     /// Versions strictly increase, and none belongs to a term that the replica has not reached.
     #[inline]
     pub(super) fn advance_last(&mut self, version: Version) {
-        assert!(version > self.last, "the last version does not increase");
+        assert!(rank(version) > rank(self.last), "the last version does not increase");
         assert!(version.term <= self.term, "a change belongs to a future term");
         self.last = version;
     }
@@ -40,9 +40,29 @@ impl Group {
     /// The commit version never decreases, and never passes the last version.
     #[inline]
     pub(super) fn advance_commit(&mut self, version: Version) {
-        assert!(version >= self.committed, "the commit version goes backwards");
-        assert!(version <= self.last, "the commit version passes the last version");
+        assert!(rank(version) >= rank(self.committed), "the commit version goes backwards");
+        assert!(rank(version) <= rank(self.last), "the commit version passes the last version");
         self.committed = version;
+    }
+
+    /// Both steps at once, for every plain write. The next number in the term of the last version
+    /// passes all four assertions, since the earlier steps have asserted that this term is reached
+    /// and that the commit version is not past the last version. Anything else takes the steps.
+    #[inline]
+    pub(super) fn advance_last_and_commit(&mut self, version: Version) {
+        if version.term == self.last.term && version.seq > self.last.seq {
+            debug_assert!(version.term <= self.term && version > self.committed);
+            (self.last.seq, self.committed) = (version.seq, version);
+        } else {
+            self.advance_last_then_commit(version);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn advance_last_then_commit(&mut self, version: Version) {
+        self.advance_last(version);
+        self.advance_commit(version);
     }
 
     /// Configs take effect in the order of the changes that carry them.
@@ -61,4 +81,11 @@ impl Group {
         let first = changed.next();
         assert!(changed.all(|node| Some(node) == first), "a config changes more than one voter");
     }
+}
+
+/// A number in the order of versions. It compares in two instructions, where the derived order
+/// takes about ten.
+#[inline]
+fn rank(version: Version) -> u128 {
+    (u128::from(version.term.0) << 64) | u128::from(version.seq)
 }

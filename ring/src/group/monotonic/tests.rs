@@ -69,6 +69,20 @@ fn a_repeated_version_panics() {
 }
 
 #[test]
+#[should_panic(expected = "the last version does not increase")]
+fn a_higher_number_of_an_earlier_term_panics() {
+    sole_leader().advance_alone(at(3, u64::MAX));
+}
+
+#[test]
+fn a_sole_leader_commits_each_change_at_once() {
+    let mut group = sole_leader();
+    let version = group.next_version();
+    group.advance_alone(version);
+    assert_eq!((group.last(), group.committed()), (version, version));
+}
+
+#[test]
 #[should_panic(expected = "a change belongs to a future term")]
 fn a_version_of_a_future_term_panics() {
     sole_leader().advance_alone(at(5, 1));
