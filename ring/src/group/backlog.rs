@@ -88,7 +88,9 @@ impl Backlog {
             other => other.clone(),
         };
         self.append(prev, Change { version: change.version, kind });
-        self.limit_to(self.follower_bytes_max());
+        // One long change is the likeliest to reach only one of the followers.
+        let newest = weight(change).min(self.slot_bytes / SLOT_SHARE);
+        self.limit_to(self.follower_bytes_max().max(newest));
     }
 
     fn follower_bytes_max(&self) -> usize {

@@ -1,5 +1,6 @@
 //! Tests that script several shards together.
 
+mod catch_up;
 mod cluster;
 mod keyspace;
 mod ordering;

@@ -150,6 +150,15 @@ fn a_follower_keeps_a_64th_of_the_slot_and_8_mib_at_most() {
 }
 
 #[test]
+fn a_follower_keeps_a_longer_change_while_it_is_the_newest() {
+    let mut group = follower(LARGE);
+    append(&mut group, &Records::from(vec![0; LARGE / 16]));
+    assert_eq!(sent_after_election(group.clone(), at(13)), Some(vec![14, 15]));
+    append(&mut group, &Records::new());
+    assert_eq!(sent_after_election(group, at(13)), None);
+}
+
+#[test]
 fn a_short_record_does_not_keep_its_buffer_allocated() {
     let (mut group, buffer) = (follower(LARGE), Records::from(vec![0; 8 << 10]));
     append(&mut group, &buffer.slice(..100));

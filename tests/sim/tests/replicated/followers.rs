@@ -255,3 +255,31 @@ fn a_pipeline_that_appends_often_ends_no_link() {
         assert!(said.is_empty() && errors.is_empty(), "{said:#?}\n{:#?}", errors.iter().take(3));
     });
 }
+
+/// The leader dies with changes that have reached only one follower. The slot serves nobody until
+/// the other follower has them, so it must not need a snapshot.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_failover_in_a_large_slot_sends_no_snapshot() {
+    for_seeds("a_failover_in_a_large_slot_sends_no_snapshot", 0..2, |seed| {
+        let (mut world, slot) = three(seed);
+        world.fill(slot, 2 << 20, 0);
+        world.run(SECOND);
+        world.checkers.slow = true;
+        let behind = 1 + seed as usize % 2;
+        world.network.cuts.extend([(0, behind), (behind, 0)]);
+        write_on(&mut world, 0, &key(slot, "k"), 100, 5);
+        world.run(Duration::from_millis(100));
+        world.kill(0);
+        let last = |world: &mut World, host| {
+            world.life(host).shards[0].shard.probe().slot(slot).unwrap().last
+        };
+        assert!(last(&mut world, behind) < last(&mut world, 3 - behind));
+        let snapshots = |world: &mut World| [1, 2].map(|host| world.life(host).snapshots());
+        let before = snapshots(&mut world);
+        world.run_until("the slot is served again", 2 * SECOND, |world| {
+            world.life(3 - behind).shards[0].shard.probe().slot(slot).unwrap().serves
+        });
+        assert_eq!(snapshots(&mut world), before);
+    });
+}

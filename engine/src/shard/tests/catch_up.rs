@@ -1,0 +1,35 @@
+//! A new leader brings a replica that is behind up to date.
+
+use piccolo_ring::group::{ANY_RING, Step};
+use piccolo_schema::slot_message::Records;
+
+use super::cluster::{A, B, C, Cluster, KEY, requests, slot};
+
+/// `C` misses a change of `A`, and then `B` leads. Returns how many snapshots `B` has to send.
+fn snapshots_after_a_missed_change(slot_bytes: usize) -> usize {
+    let mut cluster = Cluster::new();
+    cluster.step(A, Step::Learn(C));
+    cluster.act(A, |group, _, out| {
+        group.open_snapshot(C, 2, ANY_RING, out);
+        group.send_piece(C, Records::new(), None, out);
+    });
+    cluster.run();
+    let client = cluster.client(A);
+    for part in 0..slot_bytes / 100_000 {
+        cluster.send(client, &["SETRANGE", &format!("{{k}}{part}"), "100000", "x"]);
+    }
+    assert_eq!(cluster.group(C).last(), cluster.group(A).last());
+    cluster.pause(requests(A, C));
+    cluster.send(client, &["SET", KEY, "missed"]);
+    assert!(cluster.group(C).last() < cluster.group(B).last());
+    cluster.transfer(A, B);
+    let snapshots = cluster.group(B).lacking().count() + cluster.group(B).snapshots().count();
+    let [leader, follower] = [B, C].map(|node| cluster.shard(node).probe().contents(slot()));
+    assert_eq!(leader == follower, snapshots == 0);
+    snapshots
+}
+
+#[test]
+fn a_follower_of_a_large_slot_that_is_one_change_behind_needs_no_snapshot() {
+    assert_eq!([200_000, 1_200_000].map(snapshots_after_a_missed_change), [1, 0]);
+}
