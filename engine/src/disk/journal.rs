@@ -1,9 +1,11 @@
 //! A shard's end of the log: it gathers changes into blocks, writes images when it is asked to,
 //! and knows what is not on disk yet.
 
+mod backoff;
 mod images;
+mod replacement;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use piccolo_schema::ids::{Slot, Version};
@@ -17,7 +19,9 @@ use super::stand::{Holdings, Stand};
 use super::unsynced::UnsyncedChanges;
 use crate::slot_set::SlotSet;
 use crate::store::KeyHasher;
+use backoff::Backoff;
 use images::Rewrite;
+use replacement::Replacement;
 
 /// Time for which changes are gathered unless somebody waits for them: a process that is killed
 /// loses them, and each block costs a thread's waking.
@@ -28,6 +32,9 @@ const BLOCK_BYTES_AIM: usize = 256 << 10;
 const LATE: Duration = Duration::from_secs(2);
 /// Time for which they wait for a disk that does nothing, before they are refused.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Part of a followed slot's size by which its changes may exceed the bound of unsynced bytes:
+/// once one of them is left out, the whole slot has to be written again.
+const SLOT_SHARE: usize = 8;
 
 /// A shard's end of the log.
 #[derive(Debug)]
@@ -42,15 +49,21 @@ pub(crate) struct Journal {
     unsynced: VecDeque<Unsynced>,
     unsynced_bytes: usize,
     unsynced_bytes_max: usize,
+    /// Bytes of the longest of those blocks.
+    longest_bytes: usize,
     /// Since when writes wait, and the disk has got no further.
     stalled: Option<Moment>,
     news: DiskNews,
     rewrite: Option<Rewrite>,
     pub(crate) awaited: UnsyncedChanges,
-    /// Slots whose changes are left out, since the disk did not keep up with their leaders: the log
-    /// has them as they once were, until they are written anew. And since when there are any.
+    /// Slots whose changes are left out, since the disk did not keep up with their leaders or a
+    /// large snapshot has come: the log has them as they once were, until a new image ends. And
+    /// since when there are any.
     lapsed: SlotSet,
     lapsed_since: UnixMillis,
+    /// Those of them that are too large for an image in one turn.
+    replacements: BTreeMap<Slot, Replacement>,
+    backoff: Backoff,
     /// Slots that have an image within the present rewrite already.
     pub(crate) rewritten: SlotSet,
     /// Memory for the records of one piece.
@@ -82,6 +95,7 @@ impl Journal {
             unsynced: VecDeque::new(),
             unsynced_bytes: 0,
             unsynced_bytes_max,
+            longest_bytes: 0,
             stalled: None,
             news: DiskNews::default(),
             rewrite: None,
@@ -89,6 +103,8 @@ impl Journal {
             awaited: UnsyncedChanges::default(),
             lapsed: SlotSet::default(),
             lapsed_since: UnixMillis(0),
+            replacements: BTreeMap::new(),
+            backoff: Backoff::default(),
             piece: Vec::new(),
             now: Now::default(),
         }
@@ -97,7 +113,9 @@ impl Journal {
     /// Notes a change.
     #[inline]
     pub(crate) fn change(&mut self, slot: Slot, version: Version, records: &[u8]) {
-        if !self.has_lapsed(slot) {
+        if self.has_lapsed(slot) {
+            self.change_replacement(slot, records);
+        } else {
             LogItem::Change { version, records }.write(slot, &mut self.open.bytes);
             self.note(slot, version, records.len());
         }
@@ -128,8 +146,13 @@ impl Journal {
         self.make_room();
     }
 
-    /// Leaves the changes of a slot out from now on.
-    pub(crate) fn lapse(&mut self, slot: Slot) {
+    /// The disk does not keep up with a slot of this size: its changes are left out from now on.
+    pub(crate) fn lapse(&mut self, slot: Slot, slot_bytes: usize) {
+        self.leave_out(slot);
+        self.postpone_replacement(slot, slot_bytes);
+    }
+
+    fn leave_out(&mut self, slot: Slot) {
         self.lapsed_since = self.saved_until();
         self.lapsed.insert(slot);
     }
@@ -218,6 +241,7 @@ impl Journal {
         self.sealed.push_back(Block { item_bytes, wall, ..block });
         self.unsynced.push_back(Unsynced { ticket, bytes, sealed: self.now });
         self.unsynced_bytes += bytes;
+        self.longest_bytes = self.longest_bytes.max(bytes);
         self.due = None;
     }
 
@@ -233,6 +257,7 @@ impl Journal {
             self.unsynced_bytes -= block.bytes;
             self.stalled = None;
         }
+        self.longest_bytes = self.unsynced.iter().map(|block| block.bytes).max().unwrap_or(0);
         if news.rewrites != self.news.rewrites {
             self.rewrite = Some(Rewrite::default());
         }
@@ -258,6 +283,13 @@ impl Journal {
     #[inline]
     pub(crate) fn is_overfull(&self) -> bool {
         self.unsynced_bytes > self.unsynced_bytes_max
+    }
+
+    /// Whether a change of a followed slot of this size is still taken. One long block is no sign
+    /// of a slow disk, so the longest block does not count.
+    pub(crate) fn has_room_for(&self, slot_bytes: usize) -> bool {
+        let excess = self.unsynced_bytes.saturating_sub(self.unsynced_bytes_max);
+        excess <= self.longest_bytes + slot_bytes / SLOT_SHARE
     }
 
     /// Whether the disk takes what comes.
@@ -304,11 +336,8 @@ impl Journal {
 
     /// When the next turn is wanted.
     pub(crate) fn deadline(&self) -> Moment {
-        let images = match self.rewrite {
-            _ if self.may_catch_up() => self.now.moment,
-            Some(rewrite) => rewrite.deadline(self.now.moment),
-            None => Moment::NEVER,
-        };
-        images.min(self.due.unwrap_or(Moment::NEVER))
+        let lapses = if self.may_catch_up() { self.catch_up_due() } else { Moment::NEVER };
+        let rewrite = self.rewrite.map_or(Moment::NEVER, |it| it.deadline(self.now.moment));
+        lapses.min(rewrite).min(self.due.unwrap_or(Moment::NEVER))
     }
 }

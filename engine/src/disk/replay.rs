@@ -94,7 +94,7 @@ impl Replayed {
         match item {
             LogItem::Change { version, records } => {
                 self.stand.last = version;
-                // One that replaces has no change in its midst, unless its process ended there.
+                // One that replaces has no change item in its midst, unless it was abandoned.
                 self.image.take_if(|image| image.replaces);
                 if let Some(table) = &mut self.table {
                     apply(table, hasher, records, None)?;

@@ -250,11 +250,10 @@ impl Shard {
     /// The next block that is to be written; with `all`, one that is not due yet, too.
     #[inline]
     pub fn take_block(&mut self, all: bool) -> Option<Block> {
-        let journal = &mut self.slots.feed.disk.as_mut()?.journal;
         if all {
-            journal.flush();
+            self.slots.flush_journal();
         }
-        journal.take_block()
+        self.slots.feed.disk.as_mut()?.journal.take_block()
     }
 }
 

@@ -5,6 +5,7 @@ use piccolo_ring::group::Cursor;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
+use super::replacement::Replacement;
 use super::{BLOCK_BYTES_AIM, GATHER, Journal};
 use crate::disk::item::LogItem;
 use crate::disk::stand::{Holdings, SlotState};
@@ -41,7 +42,7 @@ impl Rewrite {
 }
 
 impl Journal {
-    /// Notes that a slot holds this, whatever it held. Returns the bytes written.
+    /// Notes at once that a slot holds this, whatever it held. Returns the bytes written.
     #[cold]
     pub(crate) fn replace(&mut self, state: &SlotState<'_>) -> usize {
         self.start_over(state.slot);
@@ -58,8 +59,11 @@ impl Journal {
         written
     }
 
-    /// How far a rewrite is in the image of a slot, if it stands there.
+    /// How far the image of a slot is, if one is being written.
     pub(crate) fn image_cursor(&self, slot: Slot) -> Option<Cursor> {
+        if self.has_lapsed(slot) {
+            return self.replacements.get(&slot)?.cursor();
+        }
         self.rewrite?.begun.filter(|(begun, _)| *begun == slot).map(|(_, cursor)| cursor)
     }
 
@@ -70,8 +74,11 @@ impl Journal {
     }
 
     /// What the log has of a slot so far is about to be void.
-    fn start_over(&mut self, slot: Slot) {
+    pub(super) fn start_over(&mut self, slot: Slot) {
         self.lapsed.remove(slot);
+        if self.replacements.remove(&slot).is_some() {
+            self.backoff.note_image(self.now.moment);
+        }
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.begun.take_if(|(begun, _)| *begun == slot);
         }
@@ -79,7 +86,11 @@ impl Journal {
 
     /// Writes the next piece of an image, and behind the last one its end. Returns where it goes
     /// on, and the bytes written.
-    fn write_piece(&mut self, state: &SlotState<'_>, from: Cursor) -> (Option<Cursor>, usize) {
+    pub(super) fn write_piece(
+        &mut self,
+        state: &SlotState<'_>,
+        from: Cursor,
+    ) -> (Option<Cursor>, usize) {
         self.make_room();
         let SlotState { slot, stand, table } = *state;
         let (before, records) = (self.open.bytes.len(), &mut self.piece);
@@ -104,23 +115,46 @@ impl Journal {
         !self.lapsed.is_empty() && self.has_leisure() && self.trouble().is_none()
     }
 
-    fn has_leisure(&self) -> bool {
+    pub(super) fn has_leisure(&self) -> bool {
         self.unsynced_bytes < self.unsynced_bytes_max / 2
     }
 
     /// Writes the next slots anew that the log has fallen behind in.
     pub(super) fn catch_up(&mut self, holdings: &impl Holdings) {
-        let mut written = 0;
+        let (mut written, mut from) = (0, 0);
         while written < BLOCK_BYTES_AIM
-            && let Some(slot) = self.lapsed.pop()
+            && self.has_small_lapses()
+            && let Some(slot) = self.lapsed.first_from(from)
         {
-            written += holdings.state(slot).map_or(0, |state| self.replace(&state));
+            from = slot.index() + 1;
+            match holdings.state(slot) {
+                _ if self.replacements.contains_key(&slot) => {}
+                // It has grown since it lapsed, and may be led here by now.
+                Some(state) if self.is_large(state.table.bytes()) => {
+                    self.postpone_replacement(slot, state.table.bytes());
+                    self.hurry_replacement(slot);
+                }
+                Some(state) => written += self.replace(&state),
+                None => self.lapsed.remove(slot),
+            }
         }
+        self.write_replacement(holdings, BLOCK_BYTES_AIM.saturating_sub(written));
+    }
+
+    /// Whether the log has fallen behind in a slot whose image is written in one turn.
+    pub(super) fn has_small_lapses(&self) -> bool {
+        self.lapsed.len() > self.replacements.len()
+    }
+
+    /// When [`Self::catch_up`] has work.
+    pub(super) fn catch_up_due(&self) -> Moment {
+        let large = self.replacements.values().map(Replacement::due).min();
+        large.filter(|_| !self.has_small_lapses()).unwrap_or_default().max(self.now.moment)
     }
 
     /// Goes on with the rewrite, as far as is owed.
     pub(super) fn write_images(&mut self, holdings: &impl Holdings) {
-        let Some(mut rewrite) = self.rewrite.take() else { return };
+        let Some(mut rewrite) = self.rewrite else { return };
         if rewrite.due <= self.now.moment {
             rewrite.due = self.now.moment + GATHER;
             if self.has_leisure() {
@@ -130,26 +164,29 @@ impl Journal {
         let mut written = 0;
         while rewrite.owed_bytes >= PIECE_BYTES_AIM && written < BLOCK_BYTES_AIM {
             let Some(slot) = holdings.slot_at(rewrite.place) else {
-                self.open.ends_rewrite = true;
+                (self.open.ends_rewrite, self.rewrite) = (true, None);
                 self.rewritten.clear();
                 return self.seal();
             };
             let state = holdings.state(slot).filter(|_| !self.rewritten.contains(slot));
-            let from = rewrite.begun.map(|(_, cursor)| cursor);
-            let (next, bytes) = state.map_or((None, 0), |state| self.repeat(&state, from));
-            rewrite.begun = next.map(|cursor| (slot, cursor));
-            rewrite.place += usize::from(next.is_none());
+            let from = rewrite.begun.take().map(|(_, cursor)| cursor);
+            let bytes = if let Some(state) = state.filter(|_| self.lapsed.contains(slot)) {
+                // The rewrite stays here until the slot is among the rewritten ones, or repeated.
+                self.replace_for_rewrite(&state)
+            } else {
+                let (next, bytes) = state.map_or((None, 0), |state| self.repeat(&state, from));
+                rewrite.begun = next.map(|cursor| (slot, cursor));
+                rewrite.place += usize::from(next.is_none());
+                bytes
+            };
             rewrite.owed_bytes = rewrite.owed_bytes.saturating_sub(bytes);
             written += bytes;
         }
         self.rewrite = Some(rewrite);
     }
 
-    /// As [`Self::write_piece`], for an image that repeats what the log has, if it has all.
+    /// As [`Self::write_piece`], for an image that repeats what the log has.
     fn repeat(&mut self, state: &SlotState<'_>, from: Option<Cursor>) -> (Option<Cursor>, usize) {
-        if self.lapsed.contains(state.slot) {
-            return (None, self.replace(state));
-        }
         if from.is_none() {
             LogItem::ImageBegins { replaces: false }.write(state.slot, &mut self.open.bytes);
         }

@@ -166,7 +166,11 @@ impl Life {
         let slot = past.state(index).slot;
         match self.dice.below(40) {
             0 => drop(journal.replace(&past.state(index))),
-            1 => journal.lapse(slot),
+            1 => journal.lapse(slot, past.table.bytes()),
+            2 if past.table.bytes() > SEGMENT_BYTES / 2 => {
+                journal.expect_snapshot(slot, past.table.bytes());
+                journal.restart_replacement(slot);
+            }
             _ => journal.change(slot, version, &records),
         }
         past.note(if journal.has_lapsed(slot) { u64::MAX } else { journal.ticket() });

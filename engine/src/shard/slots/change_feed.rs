@@ -92,7 +92,9 @@ impl ChangeFeed {
             match delta {
                 Delta::Records(records) => disk.journal.change(slot, version, records),
                 // What a replica gives up stays in the log, as on the shelf.
-                Delta::Whole(..) if version == Version::ZERO || disk.journal.has_lapsed(slot) => {}
+                Delta::Whole(..) if version == Version::ZERO || disk.journal.has_lapsed(slot) => {
+                    disk.journal.restart_replacement(slot);
+                }
                 Delta::Whole(era, table) => {
                     disk.journal.replace(&SlotState {
                         slot,

@@ -116,7 +116,7 @@ impl Slots {
         })?;
         seat.tell_group_its_size();
         if let Some(disk) = &mut self.feed.disk {
-            disk.follow(slot, records);
+            disk.follow(slot, &seat.table, records);
         }
         let delta = Delta::Records(records);
         self.feed.publish(&SlotChange { slot, version, delta }, seat);

@@ -20,6 +20,7 @@ use crate::measures::counters::Shared;
 use crate::measures::disk::JournalGauges;
 use crate::shard::mesh::work::Work;
 use crate::shard::peers::Peers;
+use crate::store::Tables;
 use crate::store::record::{self, Record};
 
 /// Part of the greatest backlog that is forgotten at each look: half of it in some four seconds.
@@ -55,19 +56,31 @@ impl Durability {
         self.is_strict |= self.journal.is_overfull() || self.journal.has_lapses();
     }
 
-    /// The leader of a slot has sent these records, or all of it. It does not wait for this disk:
-    /// what that cannot take is in memory only, until it can.
+    /// The leader of a slot has sent these records. It does not wait for this disk: what that
+    /// cannot take is in memory only, until it can.
     #[inline]
-    pub(super) fn follow(&mut self, slot: Slot, records: &[u8]) {
-        let makes_room = || {
-            let first = record::take_next(&mut &*records);
-            let deletes = matches!(first, Ok(Some((_, Record::Delete(_) | Record::Clear))));
-            deletes
-                && self.journal.trouble() == Some(DiskTrouble::Full)
-                && !self.journal.is_overfull()
-        };
-        if !self.journal.keeps_up() && !makes_room() {
-            self.journal.lapse(slot);
+    pub(super) fn follow(&mut self, slot: Slot, table: &Tables, records: &[u8]) {
+        if !self.journal.keeps_up() && !self.takes_while_behind(table, records) {
+            self.journal.lapse(slot, table.bytes());
+        }
+    }
+
+    /// The leader of a slot has sent all of it.
+    pub(super) fn follow_snapshot(&mut self, slot: Slot, table: &Tables) {
+        self.follow(slot, table, &[]);
+        self.journal.expect_snapshot(slot, table.bytes());
+    }
+
+    #[cold]
+    fn takes_while_behind(&self, table: &Tables, mut records: &[u8]) -> bool {
+        match self.journal.trouble() {
+            None => self.journal.has_room_for(table.bytes()),
+            Some(DiskTrouble::Full) => {
+                let first = record::take_next(&mut records);
+                matches!(first, Ok(Some((_, Record::Delete(_) | Record::Clear))))
+                    && !self.journal.is_overfull()
+            }
+            Some(_) => false,
         }
     }
 
@@ -83,7 +96,9 @@ impl Durability {
     /// Says something once its slot is on disk as it is now. Beside a disk that is behind it says
     /// nothing, and is asked again.
     pub(crate) fn say_once_synced(&mut self, peers: &mut Peers, to: NodeId, message: SlotMessage) {
-        if !self.journal.is_behind() && !self.journal.has_lapsed(message.slot) {
+        if self.journal.has_lapsed(message.slot) {
+            self.journal.hurry_replacement(message.slot);
+        } else if !self.journal.is_behind() {
             self.deferred.push_back((self.journal.urge(), to, message));
             self.say_what_is_synced(peers);
         }
@@ -135,7 +150,8 @@ impl Durability {
     /// or make so long a change that the next turn would be too late.
     #[inline]
     pub(super) fn holds_back(&self, work: &Work<'_>) -> bool {
-        (self.journal.is_overfull() || self.journal.is_behind())
+        let journal = &self.journal;
+        (journal.is_overfull() || journal.is_behind() || journal.awaits_replacement(work.head.slot))
             && work.writes()
             && self.refusal(work.head.slot, work.head.kind, work.body).is_none()
     }
@@ -158,8 +174,8 @@ impl Durability {
     }
 
     pub(crate) fn publish(&self, gauges: &JournalGauges) {
-        let late =
-            (self.journal.is_behind() || self.journal.has_lapses()).then_some(DiskTrouble::Late);
+        let is_late = self.journal.is_behind() || self.journal.has_overdue_lapses();
+        let late = is_late.then_some(DiskTrouble::Late);
         gauges.state.set(self.journal.trouble().or(late).map_or(0, DiskTrouble::state));
         gauges.lag_micros.set(self.journal.lag().as_micros() as u64);
         let remembered = gauges.backlog_bytes.get() / BACKLOG_FADES * (BACKLOG_FADES - 1);

@@ -129,13 +129,16 @@ impl Slots {
                 let version = self.group(slot).map_or(Version::ZERO, Group::last);
                 if let Some(disk) = &mut self.feed.disk {
                     self.graves.extend(disk.shelf.take(slot).map(|copy| copy.table));
-                    disk.follow(slot, &[]);
+                    disk.follow_snapshot(slot, &aside);
                 }
                 self.replace_table(&mut around.context, place, version, aside);
                 self.seats[place].tell_group_its_size();
                 self.seats[place].calm();
             }
             Effect::Leads => {
+                if let Some(disk) = &mut self.feed.disk {
+                    disk.journal.hurry_replacement(slot);
+                }
                 self.marks.unsettled.insert(slot);
                 if let Some(route) = self.learn_own_route(around, place) {
                     around.peers.tell_route(route);

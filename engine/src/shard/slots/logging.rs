@@ -45,17 +45,26 @@ impl Slots {
     }
 
     /// Writes the slot at `place` anew if the log has fallen behind in it, and the disk is well:
-    /// what is executed there next must be logged.
+    /// what is executed there next must be logged. Writes to a large slot wait for its image.
     #[inline]
     pub(super) fn catch_up(&mut self, place: usize) {
         let (slot, seat) = (self.share.slot_at(place), &self.seats[place]);
         if let Some(disk) = &mut self.feed.disk
             && disk.journal.has_lapsed(slot)
+            && !disk.journal.has_replacement(slot)
             && disk.journal.keeps_up()
             && let Some(stand) = seat.stand()
         {
             disk.journal.replace(&SlotState { slot, stand, table: &seat.table });
         }
+    }
+
+    /// Seals all that the journal has or owes, for a node that stops.
+    pub(crate) fn flush_journal(&mut self) {
+        let Some(disk) = self.feed.disk.as_deref_mut() else { return };
+        let copies = Copies { share: self.share, seats: &self.seats, shelf: &disk.shelf };
+        disk.journal.finish_replacements(&copies);
+        disk.journal.flush();
     }
 
     /// Has the journal write what is due at the end of a turn.

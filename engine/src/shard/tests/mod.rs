@@ -4,3 +4,4 @@ mod catch_up;
 mod cluster;
 mod keyspace;
 mod ordering;
+mod wal;

@@ -1,0 +1,55 @@
+//! The pause before the next image of a large slot. A disk that is slower than the slot's changes
+//! falls behind during or soon after every image, and would write the slot again without a break.
+
+use std::time::Duration;
+
+use piccolo_schema::time::Moment;
+
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(32);
+/// Time after an image from which on the next one needs no pause.
+const RESET: Duration = Duration::from_mins(1);
+
+/// A pause that doubles while images follow each other closely.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    /// When the last image ended, or was abandoned.
+    last_image: Option<Moment>,
+    pause: Duration,
+    until: Moment,
+}
+
+impl Backoff {
+    pub(super) fn note_image(&mut self, now: Moment) {
+        self.last_image = Some(now);
+    }
+
+    /// Another image is needed. Returns when it may begin.
+    pub(super) fn next(&mut self, now: Moment) -> Moment {
+        if self.until <= now {
+            let is_recent = self.last_image.is_some_and(|last| now.since(last) < RESET);
+            let doubled = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+            self.pause = if is_recent { doubled } else { Duration::ZERO };
+            self.until = now + self.pause;
+        }
+        self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_doubles_up_to_its_bound_and_ends_after_a_quiet_minute() {
+        let (mut backoff, mut now) = (Backoff::default(), Moment(0));
+        let pauses = [0, 0, 0, 0, 0, 0, 0, 59, 60].map(|quiet_seconds| {
+            let needed = now + Duration::from_secs(quiet_seconds);
+            now = backoff.next(needed);
+            assert_eq!(backoff.next(needed), now, "slots that lapse together share a pause");
+            backoff.note_image(now);
+            now.since(needed).as_secs()
+        });
+        assert_eq!(pauses, [0, 1, 2, 4, 8, 16, 32, 32, 0]);
+    }
+}

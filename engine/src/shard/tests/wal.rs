@@ -1,0 +1,313 @@
+//! A follower logs a slot that is larger than its journal's bound, on a disk of a given speed.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use piccolo_gossip::Roster;
+use piccolo_ring::group::ANY_RING;
+use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
+use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::slot_message::{Body, Change, ChangeKind, Changes, Config, SlotMessage};
+use piccolo_schema::time::Now;
+
+use crate::disk::message::DiskTrouble;
+use crate::disk::replay::Replay;
+use crate::disk::simulated::Disk;
+use crate::disk::{Block, DiskSettings, Opening, SyncPolicy, Writer};
+use crate::shard::testing::{alone, connect, say};
+use crate::shard::{Control, Shard};
+use crate::store::record::Record;
+use crate::store::{Entry, KeyHasher};
+
+const CLUSTER: ClusterId = ClusterId(7);
+const HASHER: KeyHasher = KeyHasher::new(CLUSTER);
+const ME: NodeId = NodeId(1);
+const LEADER: NodeId = NodeId(2);
+const TERM: Term = Term(1);
+
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
+const KEYS: usize = 400;
+const VALUE_BYTES: usize = 10_000;
+/// Of the values of all keys: about four times the journal's bound.
+const SLOT_BYTES: u64 = (KEYS * VALUE_BYTES) as u64;
+const TICK: Duration = Duration::from_millis(50);
+
+fn slot() -> Slot {
+    slot_of(b"k")
+}
+
+struct Follower {
+    shard: Shard,
+    disk: Disk,
+    writer: Writer<Disk>,
+    /// Blocks on their way to the writer, which takes one in every `ticks_per_block` ticks.
+    queue: VecDeque<Block>,
+    ticks_per_block: usize,
+    ticks: usize,
+    /// What the writer takes the data for; the log is rewritten at three times that.
+    data_bytes: Option<u64>,
+    last: Version,
+    now: Now,
+}
+
+impl Follower {
+    /// Has the slot with one key, all of it on disk.
+    fn new(sync: SyncPolicy) -> Self {
+        let (now, disk) = (Now::default(), Disk::default());
+        let mut shard = alone(ME, now);
+        shard.keep_on_disk(&DiskSettings { path: "d".into(), sync }, CLUSTER, UNSYNCED_BYTES_MAX);
+        shard.control(Control::Enter { cluster: CLUSTER, create: false });
+        let mut opening = Opening::new(disk.clone(), "a").unwrap();
+        opening.segment_bytes = UNSYNCED_BYTES_MAX as u64;
+        let mut writer = opening.into_writer(ME, SyncPolicy::Always, 1).unwrap();
+        writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
+        let mut follower = Self {
+            shard,
+            disk,
+            writer,
+            queue: VecDeque::new(),
+            ticks_per_block: 1,
+            ticks: 0,
+            data_bytes: None,
+            last: Version { term: TERM, seq: 1 },
+            now,
+        };
+        follower.install(1);
+        follower.settle();
+        follower
+    }
+
+    fn hear(&mut self, body: Body) {
+        let message = SlotMessage { slot: slot(), era: Era::FIRST, term: TERM, body };
+        self.shard.slots.hear(&mut self.shard.around, LEADER, message);
+    }
+
+    /// Puts so many keys, spread over the slot, under the next version.
+    fn records(&mut self, keys: usize, value_bytes: usize) -> Vec<u8> {
+        self.last = self.last.next();
+        let (mut records, value) = (Vec::new(), vec![self.last.seq as u8; value_bytes]);
+        for number in 0..keys {
+            let key = format!("{{k}}{}", (number + 7 * self.last.seq as usize) % KEYS);
+            Record::Put(Entry::new(key.as_bytes(), &value, self.last)).write(&mut records);
+        }
+        records
+    }
+
+    fn install(&mut self, keys: usize) {
+        let records = self.records(keys, VALUE_BYTES).into();
+        let (last, snapshot) = (self.last, self.last.seq);
+        let config = Config { version: 1, voters: vec![LEADER, ME], learners: Vec::new() };
+        self.hear(Body::Open { snapshot, ring: ANY_RING });
+        self.hear(Body::Piece { snapshot, records });
+        self.hear(Body::Close { snapshot, last, committed: last, config });
+    }
+
+    fn change(&mut self, keys: usize, value_bytes: usize) {
+        let prev = self.last;
+        let kind = ChangeKind::Data(self.records(keys, value_bytes).into());
+        let changes = Changes::from_iter([Change { version: self.last, kind }]);
+        self.hear(Body::Append { prev, committed: prev, changes });
+    }
+
+    /// The journal's part of some turns, and the disk's part of a tick.
+    fn tick(&mut self) {
+        (self.now.moment, self.ticks) = (self.now.moment + TICK, self.ticks + 1);
+        self.shard.set_now(self.now);
+        let Shard { slots, around, .. } = &mut self.shard;
+        for _ in 0..4 {
+            slots.feed.disk.as_mut().unwrap().begin_turn(self.now, &around.context.shared, 0);
+            slots.write_journal(&around.context);
+        }
+        self.queue.extend(std::iter::from_fn(|| self.shard.take_block(false)));
+        if self.ticks.is_multiple_of(self.ticks_per_block) {
+            self.queue.pop_front().into_iter().for_each(|block| self.writer.push(block));
+        }
+        self.writer.work(self.now, self.data_bytes).unwrap();
+        self.shard.hear_disk(self.writer.news(0));
+    }
+
+    /// So many ticks with a change of three keys in each.
+    fn run(&mut self, ticks: usize) {
+        for _ in 0..ticks {
+            self.change(3, VALUE_BYTES);
+            self.tick();
+        }
+    }
+
+    /// Ticks without changes until everything is on disk.
+    fn settle(&mut self) {
+        for _ in 0..2000 {
+            self.tick();
+            let journal = &self.shard.slots.feed.disk.as_ref().unwrap().journal;
+            let is_idle = !journal.is_gathering() && !self.writer.is_rewriting();
+            if is_idle && !journal.has_lapses() && journal.unsynced_bytes() == 0 {
+                return;
+            }
+        }
+        panic!("the log does not catch up");
+    }
+
+    /// How many times the slot has been written, rounded.
+    fn images(&self) -> u64 {
+        (self.writer.report.image_bytes + SLOT_BYTES / 2) / SLOT_BYTES
+    }
+
+    fn is_called_slow(&self) -> bool {
+        let gauges = &self.shard.around.context.published().journal;
+        self.shard.slots.feed.disk.as_ref().unwrap().publish(gauges);
+        gauges.state.get() == DiskTrouble::Late.state()
+    }
+
+    fn in_memory(&self) -> u64 {
+        self.shard.probe().contents(slot())
+    }
+
+    /// The digest of the slot that a start would read now.
+    fn on_disk(&self) -> u64 {
+        let mut opening = Opening::new(self.disk.fork(), "a").unwrap();
+        let mut replay = Replay::new(HASHER, |own| own == slot());
+        while let Some(lot) = opening.next_lot().unwrap() {
+            replay.take_in(&lot).unwrap();
+        }
+        replay.take(slot()).table.expect("a whole image").digest(&HASHER)
+    }
+
+    fn lead(&mut self) {
+        let place = self.shard.slots.place(slot());
+        self.shard.slots.revive(&mut self.shard.around, place, (Era::FIRST, TERM));
+    }
+}
+
+#[test]
+fn a_large_snapshot_is_logged_once_within_the_bound_while_changes_follow() {
+    for sync in [SyncPolicy::EverySecond, SyncPolicy::Always] {
+        let mut follower = Follower::new(sync);
+        follower.install(KEYS);
+        for _ in 0..100 {
+            follower.run(1);
+            assert!(!follower.is_called_slow());
+            assert!(!follower.shard.slots.feed.disk.as_ref().unwrap().journal.is_overfull());
+        }
+        follower.settle();
+        assert_eq!((follower.images(), follower.on_disk()), (1, follower.in_memory()));
+    }
+}
+
+#[test]
+fn a_crash_during_the_image_brings_back_a_state_that_the_slot_has_had() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    let mut states = vec![follower.in_memory()];
+    follower.install(KEYS);
+    let mut found = Vec::new();
+    for _ in 0..16 {
+        for _ in 0..2 {
+            follower.run(1);
+            states.push(follower.in_memory());
+        }
+        let read = follower.on_disk();
+        found.push(states.iter().position(|state| *state == read).expect("a state of the slot"));
+    }
+    assert!(found.is_sorted() && found[0] == 0 && found[15] > 0, "{found:?}");
+}
+
+#[test]
+fn a_second_snapshot_during_the_image_leaves_nothing_of_the_first() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.install(KEYS);
+    follower.run(4);
+    follower.install(KEYS / 2);
+    follower.run(4);
+    follower.settle();
+    assert_eq!(follower.on_disk(), follower.in_memory());
+}
+
+#[test]
+fn a_node_that_stops_writes_the_rest_of_the_image() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.install(KEYS);
+    follower.run(4);
+    follower.queue.extend(std::iter::from_fn(|| follower.shard.take_block(true)));
+    follower.queue.drain(..).for_each(|block| follower.writer.push(block));
+    follower.writer.work(follower.now, None).unwrap();
+    assert_eq!((follower.images(), follower.on_disk()), (1, follower.in_memory()));
+}
+
+#[test]
+fn one_change_above_the_bound_causes_no_image() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.install(KEYS);
+    follower.settle();
+    follower.change(1, 2 * UNSYNCED_BYTES_MAX);
+    follower.run(10);
+    follower.settle();
+    assert_eq!((follower.images(), follower.on_disk()), (1, follower.in_memory()));
+}
+
+/// The rewrite deletes the segments with the first pieces of an image that began before it.
+#[test]
+fn a_rewrite_that_begins_before_or_during_the_image_keeps_the_slot() {
+    for ticks_before in [0, 8] {
+        let mut follower = Follower::new(SyncPolicy::EverySecond);
+        for _ in 0..4 {
+            follower.change(1, UNSYNCED_BYTES_MAX);
+            follower.settle();
+        }
+        follower.data_bytes = (ticks_before == 0).then_some(0);
+        while ticks_before == 0 && !follower.writer.is_rewriting() {
+            follower.tick();
+        }
+        follower.install(KEYS);
+        follower.run(ticks_before);
+        follower.data_bytes = Some(0);
+        while !follower.writer.is_rewriting() {
+            follower.run(1);
+        }
+        assert!(follower.shard.slots.feed.disk.as_ref().unwrap().journal.has_lapsed(slot()));
+        follower.data_bytes = None;
+        follower.run(20);
+        follower.settle();
+        assert_eq!(follower.on_disk(), follower.in_memory(), "{ticks_before}");
+        assert_eq!(follower.images(), if ticks_before == 0 { 1 } else { 2 });
+    }
+}
+
+#[test]
+fn a_disk_that_is_slower_than_the_changes_rests_between_images_and_catches_up_later() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.install(KEYS);
+    follower.settle();
+    follower.ticks_per_block = 2;
+    let mut idle_ticks = 0;
+    for _ in 0..400 {
+        follower.change(30, VALUE_BYTES);
+        follower.tick();
+        let unsynced = follower.shard.slots.feed.disk.as_ref().unwrap().journal.unsynced_bytes();
+        assert!(unsynced < 3 * UNSYNCED_BYTES_MAX, "{unsynced}");
+        idle_ticks += usize::from(unsynced == 0);
+    }
+    assert!(follower.is_called_slow() && idle_ticks > 200, "{idle_ticks}");
+    follower.settle();
+    assert!(!follower.is_called_slow());
+    assert_eq!(follower.on_disk(), follower.in_memory());
+}
+
+#[test]
+fn a_new_leader_takes_writes_during_the_image_for_two_seconds_and_then_they_wait() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.ticks_per_block = 5;
+    follower.install(KEYS);
+    follower.run(2);
+    follower.lead();
+    let client = connect(&mut follower.shard);
+    assert_eq!(say(&mut follower.shard, client, "SET {k}early 1"), "+OK\r\n");
+    (0..40).for_each(|_| follower.tick());
+    assert!(follower.is_called_slow());
+    let mut said = say(&mut follower.shard, client, "SET {k}late 1");
+    assert_eq!(said, "");
+    follower.ticks_per_block = 1;
+    follower.settle();
+    said += &say(&mut follower.shard, client, "");
+    assert_eq!(said, "+OK\r\n");
+    follower.settle();
+    assert_eq!((follower.images(), follower.on_disk()), (1, follower.in_memory()));
+}
