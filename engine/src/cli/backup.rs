@@ -50,8 +50,10 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     if let Some(damage) = backup.damage.take_if(|_| !up_to_damage) {
         return Err(failed(data_dir, damage));
     }
-    let copied = Folder::lock(target).and_then(|mut copy| Ok(backup.copy(&mut source, &mut copy)?));
-    let copied = bytes(copied.map_err(|error| failed(target, error))?);
+    let copied = Folder::lock(target).and_then(|mut copy| backup.copy(&mut source, &mut copy));
+    let blamed =
+        |error: DiskError| failed(if error.is_damage() { data_dir } else { target }, error);
+    let copied = bytes(copied.map_err(blamed)?);
     let (name, target) = (&backup.node.name, target.display());
     let short = if backup.damage.is_some() { "; WHAT LAY BEHIND THE DAMAGE IS NOT" } else { "" };
     let others = if backup.node.roster.expected().next().is_some() {

@@ -3,13 +3,11 @@
 //! Segments only grow, and one that is open can be read though the node removes it. So the copy is
 //! the log as it was in the moment in which they were opened, and the node need not know.
 
-use std::io;
-
 use super::directory::Directory;
 use super::error::DiskError;
 use super::node_file::NodeFile;
 use super::reader::Reader;
-use super::segment::name_of;
+use super::segment::{SEGMENT_HEAD_BYTES, name_of};
 
 /// Bytes that are copied at once.
 const COPY_BYTES: u64 = 1 << 20;
@@ -19,6 +17,8 @@ const COPY_BYTES: u64 = 1 << 20;
 pub(crate) struct Backup {
     pub(crate) node: NodeFile,
     reader: Reader,
+    /// Of each segment up to the last that is copied: where its checked blocks end.
+    ends: Vec<u64>,
     /// What ends it before its end.
     pub(crate) damage: Option<DiskError>,
 }
@@ -38,33 +38,36 @@ impl Backup {
             return Err(DiskError::Unused);
         }
         let has_any = !reader.segments.is_empty();
+        let mut ends = Vec::new();
         let damage = loop {
-            match reader.next(source) {
-                Ok(Some(_)) => {}
-                Ok(None) => break None,
-                Err(error) if error.is_damage() && has_any => {
-                    break Some(error);
-                }
+            let has_more = reader.next(source).map(|items| items.is_some());
+            ends.resize(reader.place + 1, SEGMENT_HEAD_BYTES as u64);
+            ends[reader.place] = reader.at;
+            match has_more {
+                Ok(true) => {}
+                Ok(false) => break None,
+                Err(error) if error.is_damage() && has_any => break Some(error),
                 Err(error) => return Err(error),
             }
         };
-        Ok(Self { node, reader, damage })
+        Ok(Self { node, reader, ends, damage })
     }
 
-    /// Copies all blocks that are right, and waits until they are on disk. Returns their bytes.
+    /// Copies all blocks that are right, and waits until they are on disk. Returns their bytes. An
+    /// error that [is damage](DiskError::is_damage) is the source's.
     pub(crate) fn copy(
         &mut self,
         source: &mut impl Directory,
         target: &mut impl Directory,
-    ) -> io::Result<u64> {
-        let Reader { segments, place: last, at: end, .. } = &self.reader;
+    ) -> Result<u64, DiskError> {
         let (mut buffer, mut copied) = (vec![0; COPY_BYTES as usize], 0);
-        for (place, found) in segments.iter().enumerate().take(last + 1) {
+        for (found, &bytes) in self.reader.segments.iter().zip(&self.ends) {
             let name = name_of(found.head.number);
-            let bytes = if place == *last { *end } else { found.bytes };
             for at in (0..bytes).step_by(buffer.len()) {
                 let part = &mut buffer[..COPY_BYTES.min(bytes - at) as usize];
-                source.read(&name, at, part)?;
+                source
+                    .read(&name, at, part)
+                    .map_err(|error| DiskError::of_read(error, name.clone(), at))?;
                 target.write(&name, at, part)?;
             }
             target.sync(&name)?;

@@ -4,6 +4,9 @@ use std::io;
 
 /// The files of one directory, by name. After a power cut only what was synced is certain: bytes by
 /// [`Self::sync`], names by [`Self::sync_names`].
+///
+/// [`Self::names`], [`Self::open`] and [`Self::read`] fail with [`io::ErrorKind::InvalidData`] if
+/// the disk has lost what they need, as with a bad sector.
 #[expect(clippy::missing_errors_doc, reason = "each call fails as the system's does")]
 pub trait Directory {
     /// Of all files.
@@ -33,4 +36,9 @@ pub trait Directory {
     fn sync_names(&mut self) -> io::Result<()>;
     /// Bytes that can still be written.
     fn free_bytes(&mut self) -> io::Result<u64>;
+}
+
+/// Whether a call has failed because the disk has lost data, so that another try fails too.
+pub(super) fn is_unreadable(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData
 }

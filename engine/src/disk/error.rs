@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use super::directory::is_unreadable;
+
 /// The format that is written, and the newest that is read.
 pub(super) const FORMAT: u16 = 3;
 
@@ -61,7 +63,7 @@ pub enum DiskError {
     /// The file of this name belongs elsewhere.
     #[error("{0} is of another cluster, or was renamed: put the right one back, or {WAY_OUT}")]
     Foreign(String),
-    /// What was on disk once is not any more.
+    /// What was on disk once is not any more: its bytes are wrong, or cannot be read.
     #[error("{file} is damaged at byte {at}: {WAY_OUT}")]
     Damaged {
         /// Its name.
@@ -75,10 +77,16 @@ pub enum DiskError {
 }
 
 impl DiskError {
+    /// For a failure to open or read `file`, where everything before byte `at` is right.
+    pub(super) fn of_read(error: io::Error, file: String, at: u64) -> Self {
+        if is_unreadable(&error) { Self::Damaged { file, at } } else { Self::Io(error) }
+    }
+
     /// Whether another try may go better though nobody does anything.
     pub fn may_pass(&self) -> bool {
         use io::ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem};
         match self {
+            Self::Io(error) if is_unreadable(error) => false,
             Self::Io(error) => {
                 !matches!(error.kind(), NotADirectory | PermissionDenied | ReadOnlyFilesystem)
             }
@@ -87,7 +95,7 @@ impl DiskError {
     }
 
     /// Whether all that was read before it is right.
-    pub(super) fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Foreign(_) | Self::Damaged { .. })
     }
 }

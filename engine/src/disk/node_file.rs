@@ -10,7 +10,7 @@ use piccolo_gossip::Roster;
 use piccolo_schema::ids::ClusterId;
 
 use super::bytes::{Fields, check, write_counted};
-use super::directory::Directory;
+use super::directory::{Directory, is_unreadable};
 use super::error::{DiskError, FORMAT};
 use super::{roster, segment};
 
@@ -43,12 +43,16 @@ impl NodeFile {
 
     /// Reads it; `None` if no node has used the directory.
     pub(crate) fn read(directory: &mut impl Directory) -> Result<Option<Self>, DiskError> {
+        let mut has_unreadable = false;
         for (copy, name) in COPIES.into_iter().enumerate() {
-            let mut bytes = match directory.open(name) {
+            let bytes = match read_copy(directory, name) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                length => vec![0; length?.min(FILE_BYTES_MAX) as usize],
+                Err(error) if is_unreadable(&error) => {
+                    has_unreadable = true;
+                    continue;
+                }
+                bytes => bytes?,
             };
-            directory.read(name, 0, &mut bytes)?;
             match content(&bytes) {
                 Some((1..=FORMAT, fields)) => {
                     return Self::parse(fields, 1 - copy).map(Some).ok_or(DiskError::NodeFile);
@@ -58,7 +62,7 @@ impl NodeFile {
             }
         }
         let is_used = directory.names()?.iter().any(|name| segment::number_of(name).is_some());
-        if is_used { Err(DiskError::NodeFile) } else { Ok(None) }
+        if is_used || has_unreadable { Err(DiskError::NodeFile) } else { Ok(None) }
     }
 
     fn parse(mut fields: Fields<'_>, doubtful: usize) -> Option<Self> {
@@ -78,7 +82,14 @@ impl NodeFile {
     /// Syncs the copy that was read: its writer may have been killed before it could.
     pub(super) fn make_sure(&self, directory: &mut impl Directory) -> io::Result<()> {
         directory.sync(COPIES[1 - self.doubtful])?;
-        directory.sync_names()
+        directory.sync_names()?;
+        // A write in place would have to read the bad sector first, so the file is made again. If
+        // it cannot be removed, that write reports the failure.
+        let other = COPIES[self.doubtful];
+        if read_copy(directory, other).is_err_and(|error| is_unreadable(&error)) {
+            drop(directory.remove(other));
+        }
+        Ok(())
     }
 
     /// Writes both copies, and waits until they are on disk.
@@ -99,6 +110,12 @@ impl NodeFile {
         }
         Ok(())
     }
+}
+
+fn read_copy(directory: &mut impl Directory, name: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; directory.open(name)?.min(FILE_BYTES_MAX) as usize];
+    directory.read(name, 0, &mut bytes)?;
+    Ok(bytes)
 }
 
 /// A whole file. This frame is that of every format, so that a newer one is told from damage.

@@ -2,11 +2,11 @@
 //!
 //! Only the last segment can have a torn end, since each begins once all before it is on disk. A
 //! bad block anywhere else is damage, and so is one of which a later block, or the file `node`,
-//! says that it was there.
+//! says that it was there. A block that cannot be read is always damage: it may have been whole.
 
 use std::io::{self, ErrorKind};
 
-use super::directory::Directory;
+use super::directory::{Directory, is_unreadable};
 use super::error::DiskError;
 use super::message::Lot;
 use super::node_file::NodeFile;
@@ -43,6 +43,8 @@ pub(crate) struct Reader {
     /// Bytes of that segment, and where in it they begin.
     window: Vec<u8>,
     window_at: u64,
+    /// Before this byte of that segment nothing is read ahead, since a window could not be read.
+    exact_until: u64,
 }
 
 impl Reader {
@@ -73,6 +75,7 @@ impl Reader {
             seed,
             window: Vec::new(),
             window_at: 0,
+            exact_until: 0,
         })
     }
 
@@ -128,18 +131,21 @@ impl Reader {
             (self.place, self.at, self.seed) =
                 (self.place + 1, SEGMENT_HEAD_BYTES as u64, next.head.seed());
             self.window.clear();
+            self.exact_until = 0;
         }
         let (at, wanted) = (self.at, self.next_block);
-        if let Some(head) = self.block_at(directory, at, |head| head.number == wanted)? {
+        let number = self.segments.get(self.place).map_or(0, |found| found.head.number);
+        let failed = |error| DiskError::of_read(error, name_of(number), at);
+        let block = self.block_at(directory, at, |head| head.number == wanted).map_err(failed)?;
+        if let Some(head) = block {
             (self.at, self.next_block) = (at + head.block_bytes() as u64, wanted + 1);
-            return Ok(self.look(directory, at + BLOCK_HEAD_BYTES as u64, head.item_bytes)?);
+            let items = self.look(directory, at + BLOCK_HEAD_BYTES as u64, head.item_bytes);
+            return items.map_err(failed);
         }
         let is_cut = wanted <= self.certain && self.flaw.is_none() && !self.segments.is_empty();
-        if is_cut || self.place + 1 < self.segments.len() || self.is_vouched_for(directory)? {
-            return Err(DiskError::Damaged {
-                file: name_of(self.segments[self.place].head.number),
-                at,
-            });
+        let is_last = self.place + 1 >= self.segments.len();
+        if is_cut || !is_last || self.is_vouched_for(directory).map_err(failed)? {
+            return Err(DiskError::Damaged { file: name_of(number), at });
         }
         self.flaw.take().map_or(Ok(None), Err)
     }
@@ -184,22 +190,42 @@ impl Reader {
             return Ok(None);
         };
         if at < self.window_at || end > self.window_at + self.window.len() as u64 {
-            self.window.resize(bytes.max(WINDOW_BYTES.min(found.bytes - at) as usize), 0);
-            self.window_at = at;
-            directory.read(&name_of(found.head.number), at, &mut self.window)?;
+            let name = name_of(found.head.number);
+            let ahead = if at < self.exact_until { 0 } else { WINDOW_BYTES.min(found.bytes - at) };
+            match self.fill_window(directory, &name, at, bytes.max(ahead as usize)) {
+                // The bad sector may lie behind blocks that are right.
+                Err(error) if is_unreadable(&error) && ahead as usize > bytes => {
+                    self.exact_until = at + ahead;
+                    self.fill_window(directory, &name, at, bytes)?;
+                }
+                result => result?,
+            }
         }
         Ok(Some(&self.window[(at - self.window_at) as usize..][..bytes]))
+    }
+
+    fn fill_window(
+        &mut self,
+        directory: &mut impl Directory,
+        name: &str,
+        at: u64,
+        bytes: usize,
+    ) -> io::Result<()> {
+        self.window.resize(bytes, 0);
+        self.window_at = at;
+        directory.read(name, at, &mut self.window).inspect_err(|_| self.window.clear())
     }
 }
 
 fn find(directory: &mut impl Directory, node: &NodeFile, number: u64) -> Result<Found, DiskError> {
     let file = name_of(number);
+    let failed = |error| DiskError::of_read(error, name_of(number), 0);
     let bytes = match directory.open(&file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(DiskError::Missing(file)),
-        bytes => bytes?,
+        bytes => bytes.map_err(failed)?,
     };
     let mut head = vec![0; SEGMENT_HEAD_BYTES.min(bytes as usize)];
-    directory.read(&file, 0, &mut head)?;
+    directory.read(&file, 0, &mut head).map_err(failed)?;
     match SegmentHead::read(&head) {
         Some(head) if (head.cluster, head.number) == (node.roster.cluster, number) => {
             Ok(Found { head, bytes })

@@ -50,6 +50,15 @@ struct File {
     cached: Vec<u8>,
     synced: Vec<u8>,
     unsynced: Vec<(usize, Vec<u8>)>,
+    /// A byte in a bad sector: reads and writes that touch it fail.
+    bad_byte: Option<u64>,
+}
+
+impl File {
+    fn touch(&self, at: u64, bytes: usize) -> io::Result<()> {
+        let is_bad = self.bad_byte.is_some_and(|bad| (at..at + bytes as u64).contains(&bad));
+        if is_bad { Err(ErrorKind::InvalidData.into()) } else { Ok(()) }
+    }
 }
 
 fn put(file: &mut Vec<u8>, at: usize, bytes: &[u8]) {
@@ -152,6 +161,12 @@ impl Disk {
         state.capacity = bytes.map(|bytes| state.used() + bytes);
     }
 
+    /// Puts a bad sector under one byte of a file that exists.
+    pub fn make_unreadable(&self, name: &str, at: u64) {
+        let state = &mut *self.0.borrow_mut();
+        state.files[state.names[name]].bad_byte = Some(at);
+    }
+
     /// Another one with the same content.
     #[must_use]
     pub fn fork(&self) -> Self {
@@ -172,7 +187,10 @@ impl Directory for Disk {
     fn close(&mut self, _: &str) {}
 
     fn read(&mut self, name: &str, at: u64, bytes: &mut [u8]) -> io::Result<()> {
-        bytes.copy_from_slice(&self.0.borrow_mut().bytes(name)[at as usize..][..bytes.len()]);
+        let state = self.0.borrow();
+        let file = &state.files[state.find(name)?];
+        file.touch(at, bytes.len())?;
+        bytes.copy_from_slice(&file.cached[at as usize..][..bytes.len()]);
         Ok(())
     }
 
@@ -184,6 +202,7 @@ impl Directory for Disk {
             state.files.push(File::default());
             state.files.len() - 1
         });
+        state.files[file].touch(at, bytes.len())?;
         let fitting = &bytes[..bytes.len().min(room as usize)];
         put(&mut state.files[file].cached, at as usize, fitting);
         state.files[file].unsynced.push((at as usize, fitting.to_vec()));

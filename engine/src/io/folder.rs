@@ -12,6 +12,7 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise, statfs, statvfs};
+use rustix::io::Errno;
 
 use super::clock::Clock;
 use crate::disk::{Directory, DiskError};
@@ -28,6 +29,14 @@ const CAVEATS: [(i128, &str); 3] = [
     (0x794c_7630, "is in a container's own layer (overlayfs): it is gone with the container"),
     (0x6969, "is on NFS, which may lose the lock that keeps a second node out of it"),
 ];
+
+/// How the system says that stored data is lost: a bad sector or a wrong checksum of btrfs and ZFS,
+/// a medium or integrity error of the block layer, and bad metadata of ext4 and XFS.
+const DATA_LOST: [Errno; 5] =
+    [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::BADMSG, Errno::UCLEAN];
+/// What to do where no file of the log is to blame.
+const DIRECTORY_LOST: &str = "the directory is damaged; repair its file system, or start the node \
+                              on a backup; where other nodes have copies, on an empty directory";
 
 /// A data directory in the file system.
 #[derive(Debug)]
@@ -65,7 +74,7 @@ impl Folder {
     /// Makes the directory if there is none, and takes it for this process alone.
     pub(crate) fn lock(path: &Path) -> Result<Self, DiskError> {
         let file = make(path).and_then(|()| options(true).create(true).open(path.join("lock")));
-        let file = file.map_err(|error| explained(path, error.into()))?;
+        let file = file.map_err(|error| explained(path, of_directory(error).into()))?;
         for tried in 0..LOCK_TRIES {
             match file.try_lock() {
                 Ok(()) => return Ok(Self { lock: Some(signed(file)), ..Self::to_read(path) }),
@@ -111,7 +120,7 @@ impl Folder {
             }
             let file = options(self.lock.is_some()).create(create).open(self.path.join(name));
             let file =
-                file.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
+                file.map_err(|error| io::Error::new(kind_of(&error), format!("{name}: {error}")))?;
             self.files.insert(name.to_owned(), Arc::new(file));
         }
         Ok(&self.files[name])
@@ -121,13 +130,14 @@ impl Folder {
 impl Directory for Folder {
     fn names(&mut self) -> io::Result<Vec<String>> {
         self.keep_lock()?;
-        fs::read_dir(&self.path)?
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-            .collect()
+        let entries = fs::read_dir(&self.path).map_err(of_directory)?;
+        let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+        entries.map(|entry| entry.map(name).map_err(of_directory)).collect()
     }
 
     fn open(&mut self, name: &str) -> io::Result<u64> {
-        Ok(self.file(name, false)?.metadata()?.len())
+        let metadata = self.file(name, false)?.metadata();
+        Ok(metadata.map_err(|error| of_read(name, &error))?.len())
     }
 
     fn close(&mut self, name: &str) {
@@ -135,7 +145,7 @@ impl Directory for Folder {
     }
 
     fn read(&mut self, name: &str, at: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.file(name, false)?.read_exact_at(bytes, at)
+        self.file(name, false)?.read_exact_at(bytes, at).map_err(|error| of_read(name, &error))
     }
 
     fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
@@ -213,6 +223,30 @@ fn sync(file: &File) -> io::Result<u64> {
     Ok(took)
 }
 
+/// The kind of an error as a [`Directory`] reports it.
+fn kind_of(error: &io::Error) -> ErrorKind {
+    let is_lost = Errno::from_io_error(error).is_some_and(|errno| DATA_LOST.contains(&errno));
+    if is_lost { ErrorKind::InvalidData } else { error.kind() }
+}
+
+/// Names the file that cannot be read. The system's own words are logged, since a report of damage
+/// has only file and byte, and a bad copy of `node` is not reported at all.
+fn of_read(name: &str, error: &io::Error) -> io::Error {
+    let named = io::Error::new(kind_of(error), format!("{name} cannot be read: {error}"));
+    if named.kind() == ErrorKind::InvalidData {
+        log::warn!("{named}; check the disk");
+    }
+    named
+}
+
+/// Adds advice if the directory itself cannot be read.
+fn of_directory(error: io::Error) -> io::Error {
+    match kind_of(&error) {
+        kind @ ErrorKind::InvalidData => io::Error::new(kind, format!("{error}: {DIRECTORY_LOST}")),
+        _ => error,
+    }
+}
+
 /// Whether there is another file than this one at `path`.
 fn is_ousted(file: &File, path: &Path) -> bool {
     let both = file.metadata().ok().zip(path.metadata().ok());
@@ -261,4 +295,19 @@ fn of_another(path: &Path, user: u32) -> Option<(PathBuf, u32)> {
     let files = entries.map(|entry| entry.path()).filter(|path| path.is_file());
     let owned = |path: PathBuf| path.metadata().ok().map(|found| (path, found.uid()));
     std::iter::once(nearest).chain(files).filter_map(owned).find(|(_, owner)| *owner != user)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_data_is_left_to_the_operator_and_a_shortage_is_tried_again() {
+        for (errno, may_pass) in [(Errno::IO, false), (Errno::UCLEAN, false), (Errno::NOMEM, true)]
+        {
+            for error in [of_read("node", &errno.into()), of_directory(errno.into())] {
+                assert_eq!(DiskError::Io(error).may_pass(), may_pass, "{errno}");
+            }
+        }
+    }
 }

@@ -1,4 +1,5 @@
 mod life;
+mod unreadable;
 
 use std::time::Duration;
 
