@@ -88,6 +88,20 @@ fn a_node_that_stops_has_everything_again_and_so_has_its_backup() {
 }
 
 #[test]
+fn a_limit_on_the_size_of_files_fails_a_write_and_kills_no_process() {
+    let case = folder("disk-file-size");
+    let data = case.join("data");
+    let mut node = node_on(&data, "always");
+    assert_eq!(start(&mut node).call(&["SETRANGE", "k", "100000", "x"]).error(), None);
+    node.stop();
+    let mut backup = Command::new("sh");
+    backup.args(["-c", "ulimit -f 8 && exec \"$@\"", "sh"]).arg(piccolo());
+    let (status, printed) =
+        run(backup.arg("backup").arg(case.join("copy")).arg("--data-dir").arg(&data));
+    assert!(status.code() == Some(1) && printed.contains("`ulimit -f`"), "{status}: {printed}");
+}
+
+#[test]
 #[ignore = "needs an optimized build"]
 fn a_directory_that_cannot_be_used_says_why() {
     let case = folder("disk-refused");

@@ -15,6 +15,7 @@ use rustix::fs::{Advice, fadvise, statfs, statvfs};
 use rustix::io::Errno;
 
 use super::clock::Clock;
+use super::signals::survive_file_size_limit;
 use crate::disk::{Directory, DiskError};
 use crate::measures::durations::Durations;
 
@@ -73,6 +74,7 @@ impl Folder {
 
     /// Makes the directory if there is none, and takes it for this process alone.
     pub(crate) fn lock(path: &Path) -> Result<Self, DiskError> {
+        survive_file_size_limit()?;
         let file = make(path).and_then(|()| options(true).create(true).open(path.join("lock")));
         let file = file.map_err(|error| explained(path, of_directory(error).into()))?;
         for tried in 0..LOCK_TRIES {
@@ -149,7 +151,13 @@ impl Directory for Folder {
     }
 
     fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file(name, true)?.write_all_at(bytes, at)
+        self.file(name, true)?.write_all_at(bytes, at).map_err(|error| match error.kind() {
+            kind @ ErrorKind::FileTooLarge => io::Error::new(
+                kind,
+                format!("{name}: {error}: remove the limit of `ulimit -f` or LimitFSIZE="),
+            ),
+            _ => error,
+        })
     }
 
     fn truncate(&mut self, name: &str, bytes: u64) -> io::Result<()> {
@@ -187,7 +195,7 @@ impl Directory for Folder {
     }
 
     fn sync_names(&mut self) -> io::Result<()> {
-        File::open(&self.path)?.sync_all()
+        sync_directory(&self.path)
     }
 
     fn free_bytes(&mut self) -> io::Result<u64> {
@@ -221,6 +229,17 @@ fn sync(file: &File) -> io::Result<u64> {
         fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
     }
     Ok(took)
+}
+
+/// Syncs the names in a directory. Some file systems have no such call, and say EINVAL or EBADF:
+/// nothing more can be done there, and PostgreSQL ignores the same two errors.
+fn sync_directory(path: &Path) -> io::Result<()> {
+    match File::open(path)?.sync_all() {
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::BADF)) => {
+            Ok(())
+        }
+        result => result,
+    }
 }
 
 /// The kind of an error as a [`Directory`] reports it.
@@ -271,7 +290,7 @@ fn make(path: &Path) -> io::Result<()> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     make(parent)?;
     DirBuilder::new().mode(0o700).recursive(true).create(&path)?;
-    File::open(parent)?.sync_all()
+    sync_directory(parent)
 }
 
 /// An error about the directory `path`, with whose file is in the way if that is the cause.
@@ -300,6 +319,14 @@ fn of_another(path: &Path, user: u32) -> Option<(PathBuf, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_system_that_cannot_sync_a_directory_is_no_failing_disk() {
+        let refused = File::open("/proc").unwrap().sync_all().unwrap_err();
+        assert_eq!(Errno::from_io_error(&refused), Some(Errno::INVAL));
+        Folder::to_read(Path::new("/proc")).sync_names().unwrap();
+        assert!(Folder::to_read(Path::new("/proc/missing")).sync_names().is_err());
+    }
 
     #[test]
     fn lost_data_is_left_to_the_operator_and_a_shortage_is_tried_again() {

@@ -2,10 +2,11 @@
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream as StdUnixStream;
+use std::sync::Arc;
 
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 
 /// Signals that a node acts upon.
 #[derive(Debug)]
@@ -18,6 +19,7 @@ impl Signals {
     /// Watches for SIGTERM and SIGINT, which show as the one token, and for SIGHUP, which shows as
     /// the other.
     pub(super) fn watch(registry: &Registry, stops: Token, hangups: Token) -> io::Result<Self> {
+        survive_file_size_limit()?;
         Ok(Self {
             stops: watch(&[SIGTERM, SIGINT], registry, stops)?,
             hangups: watch(&[SIGHUP], registry, hangups)?,
@@ -33,6 +35,12 @@ impl Signals {
     pub(super) fn clear_hangups(&mut self) {
         count(&mut self.hangups);
     }
+}
+
+/// Makes a write past `ulimit -f` fail with EFBIG. By default SIGXFSZ ends the process without a
+/// message, also for a line on a standard error that goes to a file.
+pub(super) fn survive_file_size_limit() -> io::Result<()> {
+    signal_hook::flag::register(SIGXFSZ, Arc::default()).map(drop)
 }
 
 /// A stream that gets a byte for every such signal.
