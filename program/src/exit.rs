@@ -3,12 +3,14 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use crate::text::escaped;
+
 /// Exit code of a program that was called wrongly.
 pub const USAGE: u8 = 2;
 
 /// Says in one line, behind the name of the `program`, what is wrong.
 pub fn fail(program: &str, message: &str, code: u8) -> ExitCode {
-    say(&format!("{program}: {message}\n"));
+    say(&format!("{program}: {}\n", escaped(message)));
     ExitCode::from(code)
 }
 

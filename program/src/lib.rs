@@ -6,6 +6,7 @@
 //! * [`variables`]: those of the environment that are misspelt.
 //! * [`exit`]: errors of one line, and exit codes.
 //! * [`logger`]: lines on standard error.
+//! * [`text`]: control characters in what is printed.
 //! * [`manual`]: man pages, and completions for shells.
 //! * [`open_files`]: the limit of open files.
 #![forbid(unsafe_code)]
@@ -16,5 +17,6 @@ pub mod exit;
 pub mod logger;
 pub mod manual;
 pub mod open_files;
+pub mod text;
 pub mod value;
 pub mod variables;

@@ -6,6 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use log::{LevelFilter, Log, Metadata, Record};
 
+use crate::text::escaped;
+
 /// Writes each record as `TIME LEVEL TEXT` to standard error, where a supervisor collects it.
 #[derive(Debug)]
 struct Logger;
@@ -29,7 +31,8 @@ impl Log for Logger {
         }
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let time = Utc { millis: since.as_millis() as u64 };
-        let line = format!("{time} {:5} {}\n", record.level(), record.args());
+        let text = escaped(&record.args().to_string());
+        let line = format!("{time} {:5} {text}\n", record.level());
         // Without standard error there is nobody to tell.
         std::io::stderr().write_all(line.as_bytes()).unwrap_or_default();
     }

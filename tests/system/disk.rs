@@ -102,6 +102,26 @@ fn a_limit_on_the_size_of_files_fails_a_write_and_kills_no_process() {
 }
 
 #[test]
+fn control_characters_in_the_path_are_printed_as_escapes() {
+    let case = folder("disk-control");
+    let (data, shown) = (case.join("a\u{1b}[2J\nb"), r"a\u{1b}[2J\nb");
+    let mut node = node_on(&data, "always");
+    start(&mut node);
+    node.running().wait_for_output(shown);
+    let said = |words: &[&str]| run(Command::new(piccolo()).args(words)).1;
+    let (path, copy) = (data.to_str().unwrap(), data.join("copy"));
+    let copy = copy.to_str().unwrap();
+    for printed in [
+        node.running().printed(),
+        said(&["status", "--admin", &node.admin.0.to_string()]),
+        said(&["backup", copy, "--data-dir", path]),
+        said(&["backup", copy, "--data-dir", path]),
+    ] {
+        assert!(printed.contains(shown) && !printed.contains('\u{1b}'), "{printed:?}");
+    }
+}
+
+#[test]
 #[ignore = "needs an optimized build"]
 fn a_directory_that_cannot_be_used_says_why() {
     let case = folder("disk-refused");

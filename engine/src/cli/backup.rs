@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use piccolo_program::open_files;
+use piccolo_program::text::escaped;
 
 use super::error::CliError;
 use super::units::bytes;
@@ -54,7 +55,7 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let blamed =
         |error: DiskError| failed(if error.is_damage() { data_dir } else { target }, error);
     let copied = bytes(copied.map_err(blamed)?);
-    let (name, target) = (&backup.node.name, target.display());
+    let (name, target) = (&backup.node.name, escaped(&target.to_string_lossy()));
     let short = if backup.damage.is_some() { "; WHAT LAY BEHIND THE DAMAGE IS NOT" } else { "" };
     let others = if backup.node.roster.expected().next().is_some() {
         ", and each other member on its own backup: newer copies win"

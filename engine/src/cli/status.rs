@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use clap::Args;
+use piccolo_program::text::escaped;
 use piccolo_schema::ids::Slot;
 
 use super::error::CliError;
@@ -57,7 +58,7 @@ fn draw(survey: &Survey, coloured: bool, out: &mut dyn Write) -> std::io::Result
     }
     if let Some(disk) = &cluster.disk {
         let (log, free) = (bytes(disk.log_bytes), bytes(disk.free_bytes));
-        writeln!(out, "disk     {log} of log in {}, {free} free", disk.directory)?;
+        writeln!(out, "disk     {log} of log in {}, {free} free", escaped(&disk.directory))?;
     }
     writeln!(out, "moves    {}\n", described(&cluster.moves))?;
     let mut table = Table::new(&["NODE", "STATE", "READY", "SLOTS LED", "KEYS", "MEMORY", "LIMIT"]);

@@ -39,7 +39,7 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
         put!(text, "  redis-cli -p {} {cache}", node.ports.client().port());
     }
     if let Some(path) = &cluster.planner.flags.data_dir {
-        let path = path.display();
+        let path = piccolo_program::text::escaped(&path.to_string_lossy());
         put!(text, "\nKeys are kept in {path}; every node with a folder there is started.");
     }
     text + &failover_demo(cluster) + "\nCtrl-C ends it."
