@@ -11,7 +11,7 @@ use crate::disk::item::LogItem;
 use crate::disk::stand::{Holdings, SlotState};
 
 /// Bytes of entries in one piece of an image.
-const PIECE_BYTES_AIM: usize = 64 << 10;
+pub(super) const PIECE_BYTES_AIM: usize = 64 << 10;
 /// Bytes of images for each byte of changes, so that a rewrite ends however much is written.
 const IMAGE_SHARE: usize = 2;
 /// Bytes of images in each [`GATHER`] though nothing changes: some 30 MB a second.
@@ -112,7 +112,9 @@ impl Journal {
     /// Whether the log has fallen behind in a slot, and the disk has time to mend that.
     #[inline]
     pub(super) fn may_catch_up(&self) -> bool {
-        !self.lapsed.is_empty() && self.has_leisure() && self.trouble().is_none()
+        !self.lapsed.is_empty()
+            && (self.has_leisure() || self.replacements.values().any(Replacement::owes_piece))
+            && self.trouble().is_none()
     }
 
     pub(super) fn has_leisure(&self) -> bool {
@@ -124,6 +126,7 @@ impl Journal {
         let (mut written, mut from) = (0, 0);
         while written < BLOCK_BYTES_AIM
             && self.has_small_lapses()
+            && self.has_leisure()
             && let Some(slot) = self.lapsed.first_from(from)
         {
             from = slot.index() + 1;

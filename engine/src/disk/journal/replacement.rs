@@ -10,6 +10,7 @@ use piccolo_ring::group::Cursor;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
+use super::images::PIECE_BYTES_AIM;
 use super::{Journal, LATE};
 use crate::disk::item::LogItem;
 use crate::disk::stand::{Holdings, SlotState};
@@ -17,6 +18,9 @@ use crate::store::record;
 
 /// A slot is large if it has more than this part of the bound of unsynced bytes.
 const LARGE_SHARE: usize = 4;
+/// Bytes of changes for which an image advances by one byte, however busy the disk is. Else the
+/// changes behind the cursor could fill a slow disk, and the image would neither end nor fail.
+const CHANGE_SHARE: usize = 4;
 
 /// An image that is planned or being written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,11 +41,18 @@ struct Begun {
     cursor: Cursor,
     /// How many rewrites had begun before the image did.
     rewrites: u64,
+    /// By which the image is behind its share of the changes.
+    owed_bytes: usize,
 }
 
 impl Replacement {
     pub(super) fn due(&self) -> Moment {
         if self.is_urgent || self.begun.is_some() { Moment(0) } else { self.resumes }
+    }
+
+    /// Whether the next piece has to be written though the disk is busy.
+    pub(super) fn owes_piece(&self) -> bool {
+        self.begun.is_some_and(|begun| begun.owed_bytes >= PIECE_BYTES_AIM)
     }
 
     pub(super) fn cursor(&self) -> Option<Cursor> {
@@ -134,6 +145,9 @@ impl Journal {
         }
         if !behind.is_empty() {
             LogItem::Piece { cursor: below, records: &behind }.write(slot, &mut self.open.bytes);
+            if let Some(begun) = self.replacements.get_mut(&slot).and_then(|it| it.begun.as_mut()) {
+                begun.owed_bytes += behind.len().div_ceil(CHANGE_SHARE);
+            }
             if let Some(rewrite) = &mut self.rewrite {
                 rewrite.keep_up_with(behind.len());
             }
@@ -143,14 +157,20 @@ impl Journal {
 
     /// Writes about so many bytes of the image that is due first.
     pub(super) fn write_replacement(&mut self, holdings: &impl Holdings, bytes_aim: usize) {
-        let due = self.replacements.iter().filter(|(_, it)| it.due() <= self.now.moment);
+        let due = self.replacements.iter().filter(|(_, it)| self.may_write(it));
         let first = due.min_by_key(|(_, it)| (!it.is_urgent, it.begun.is_none()));
         let Some((&slot, _)) = first else { return };
         let Some(state) = holdings.state(slot) else { return self.start_over(slot) };
         let mut written = 0;
-        while written < bytes_aim && self.has_leisure() && self.has_replacement(slot) {
+        while written < bytes_aim
+            && self.replacements.get(&slot).is_some_and(|it| self.may_write(it))
+        {
             written += self.write_replacement_piece(&state);
         }
+    }
+
+    fn may_write(&self, replacement: &Replacement) -> bool {
+        replacement.owes_piece() || self.has_leisure() && replacement.due() <= self.now.moment
     }
 
     /// Writes the rest of the images of snapshots at once, for a node that stops.
@@ -182,11 +202,13 @@ impl Journal {
         let begun = self.replacements.get(&slot).and_then(|replacement| replacement.begun);
         let begun = begun.unwrap_or_else(|| {
             LogItem::ImageBegins { replaces: true }.write(slot, &mut self.open.bytes);
-            Begun { cursor: Cursor::START, rewrites: self.news.rewrites }
+            Begun { cursor: Cursor::START, rewrites: self.news.rewrites, owed_bytes: 0 }
         });
         let (next, bytes) = self.write_piece(state, begun.cursor);
         if let Some(cursor) = next {
-            self.replacements.entry(slot).or_default().begun = Some(Begun { cursor, ..begun });
+            let begun =
+                Begun { cursor, owed_bytes: begun.owed_bytes.saturating_sub(bytes), ..begun };
+            self.replacements.entry(slot).or_default().begun = Some(begun);
             return bytes;
         }
         self.start_over(slot);

@@ -31,6 +31,8 @@ const VALUE_BYTES: usize = 10_000;
 /// Of the values of all keys: about four times the journal's bound.
 const SLOT_BYTES: u64 = (KEYS * VALUE_BYTES) as u64;
 const TICK: Duration = Duration::from_millis(50);
+/// Bytes in a tick of a disk that writes the slot in less than a second.
+const FAST: u64 = 256 << 10;
 
 fn slot() -> Slot {
     slot_of(b"k")
@@ -40,10 +42,11 @@ struct Follower {
     shard: Shard,
     disk: Disk,
     writer: Writer<Disk>,
-    /// Blocks on their way to the writer, which takes one in every `ticks_per_block` ticks.
+    /// Blocks on their way to the writer, which takes `bytes_per_tick` of them.
     queue: VecDeque<Block>,
-    ticks_per_block: usize,
-    ticks: usize,
+    bytes_per_tick: u64,
+    /// How many bytes the writer may have taken by now.
+    allowed_bytes: u64,
     /// What the writer takes the data for; the log is rewritten at three times that.
     data_bytes: Option<u64>,
     last: Version,
@@ -66,8 +69,8 @@ impl Follower {
             disk,
             writer,
             queue: VecDeque::new(),
-            ticks_per_block: 1,
-            ticks: 0,
+            bytes_per_tick: FAST,
+            allowed_bytes: 0,
             data_bytes: None,
             last: Version { term: TERM, seq: 1 },
             now,
@@ -111,7 +114,7 @@ impl Follower {
 
     /// The journal's part of some turns, and the disk's part of a tick.
     fn tick(&mut self) {
-        (self.now.moment, self.ticks) = (self.now.moment + TICK, self.ticks + 1);
+        self.now.moment = self.now.moment + TICK;
         self.shard.set_now(self.now);
         let Shard { slots, around, .. } = &mut self.shard;
         for _ in 0..4 {
@@ -119,8 +122,12 @@ impl Follower {
             slots.write_journal(&around.context);
         }
         self.queue.extend(std::iter::from_fn(|| self.shard.take_block(false)));
-        if self.ticks.is_multiple_of(self.ticks_per_block) {
-            self.queue.pop_front().into_iter().for_each(|block| self.writer.push(block));
+        let taken = |writer: &Writer<Disk>| writer.report.image_bytes + writer.report.change_bytes;
+        self.allowed_bytes = self.allowed_bytes.min(taken(&self.writer)) + self.bytes_per_tick;
+        while taken(&self.writer) < self.allowed_bytes
+            && let Some(block) = self.queue.pop_front()
+        {
+            self.writer.push(block);
         }
         self.writer.work(self.now, self.data_bytes).unwrap();
         self.shard.hear_disk(self.writer.news(0));
@@ -276,16 +283,16 @@ fn a_disk_that_is_slower_than_the_changes_rests_between_images_and_catches_up_la
     let mut follower = Follower::new(SyncPolicy::EverySecond);
     follower.install(KEYS);
     follower.settle();
-    follower.ticks_per_block = 2;
+    follower.bytes_per_tick = FAST / 2;
     let mut idle_ticks = 0;
-    for _ in 0..400 {
+    for _ in 0..600 {
         follower.change(30, VALUE_BYTES);
         follower.tick();
         let unsynced = follower.shard.slots.feed.disk.as_ref().unwrap().journal.unsynced_bytes();
         assert!(unsynced < 3 * UNSYNCED_BYTES_MAX, "{unsynced}");
         idle_ticks += usize::from(unsynced == 0);
     }
-    assert!(follower.is_called_slow() && idle_ticks > 200, "{idle_ticks}");
+    assert!(follower.is_called_slow() && idle_ticks > 150, "{idle_ticks}");
     follower.settle();
     assert!(!follower.is_called_slow());
     assert_eq!(follower.on_disk(), follower.in_memory());
@@ -294,7 +301,7 @@ fn a_disk_that_is_slower_than_the_changes_rests_between_images_and_catches_up_la
 #[test]
 fn a_new_leader_takes_writes_during_the_image_for_two_seconds_and_then_they_wait() {
     let mut follower = Follower::new(SyncPolicy::EverySecond);
-    follower.ticks_per_block = 5;
+    follower.bytes_per_tick = FAST / 5;
     follower.install(KEYS);
     follower.run(2);
     follower.lead();
@@ -304,7 +311,7 @@ fn a_new_leader_takes_writes_during_the_image_for_two_seconds_and_then_they_wait
     assert!(follower.is_called_slow());
     let mut said = say(&mut follower.shard, client, "SET {k}late 1");
     assert_eq!(said, "");
-    follower.ticks_per_block = 1;
+    follower.bytes_per_tick = FAST;
     follower.settle();
     said += &say(&mut follower.shard, client, "");
     assert_eq!(said, "+OK\r\n");
