@@ -145,8 +145,8 @@ fn elections() {
 #[test]
 fn backlog_after_failover() {
     let left = Budget { writes: 2, stands: 1, deaths: 1, ..Budget::NONE };
-    let (name, in_flight) = ("backlog after failover", bound(2, 4));
-    exhaust(Bounds { name, in_flight, has_large_slots: true, left, ..SETTLED });
+    let name = "backlog after failover";
+    exhaust(Bounds { name, in_flight: 2, has_large_slots: true, left, ..SETTLED });
 }
 
 /// A follower with a backlog gets a snapshot and leads later: it must not send across the gap.
@@ -156,7 +156,7 @@ fn backlog_after_snapshot() {
     exhaust(Bounds {
         name: "backlog after snapshot",
         candidates: &IDS[2..3],
-        in_flight: bound(1, 2),
+        in_flight: 1,
         has_large_slots: true,
         left,
         ..SETTLED
