@@ -58,7 +58,9 @@ fn a_power_cut_at_any_call_loses_nothing_that_was_said_to_be_on_disk() {
             let follows = before.is_none_or(|before| next.follows(&before));
             // It ends the rewrite that may have been under way.
             next.run(disk, 1);
-            follows && next.settle() && start(disk).is_ok_and(|last| last.follows(&next))
+            // The first round has all changes on disk, the second ends the last fsync too.
+            let is_idle = next.settle() && next.settle();
+            follows && is_idle && start(disk).is_ok_and(|last| last.follows(&next))
         },
     );
 }
