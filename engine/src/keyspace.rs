@@ -5,6 +5,7 @@ mod bulk;
 mod changes;
 mod collections;
 mod undo;
+mod watch;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
@@ -331,6 +332,7 @@ impl<'a> Keyspace<'a> {
         if there {
             self.save_range(key, 0..0);
             self.tables.open.set_expires(key.hash, key.bytes, expires, self.version);
+            self.invalidate_watch(key.hash);
             self.changed_in_part(key, 0..0);
         }
         there
@@ -367,7 +369,9 @@ impl<'a> Keyspace<'a> {
 
     /// Removes an entry that the undo log knows already.
     fn remove_saved(&mut self, key: Key<'_>) {
-        self.tables.open.remove(key.hash, key.bytes);
+        if self.tables.open.remove(key.hash, key.bytes) {
+            self.invalidate_watch(key.hash);
+        }
         self.changed(key.hash, &Record::Delete(key.bytes));
     }
 }

@@ -98,7 +98,12 @@ const NOTES: &[(&str, &str)] = &[
     ("time", "Of this node. A connection never gets the same microsecond twice."),
     ("wait", "At once: 1 with three copies, as each write answered is on a majority of them."),
     ("waitaof", "Answers at once with `--sync always`, and is refused without."),
-    ("watch", "A key that is not there may be set and deleted again unseen."),
+    (
+        "watch",
+        "Protects a transaction within [one slot](databases.md). For an absent key or a stream, \
+         `EXEC` may also abort after a failover, a slot migration, or [very many other watched \
+         keys](limits.md).",
+    ),
     ("xadd", "See [streams](streams.md)."),
     ("xinfo|stream", "`radix-tree-keys` and `radix-tree-nodes` only follow the length."),
     ("xread", "`BLOCK` is refused."),

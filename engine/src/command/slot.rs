@@ -23,19 +23,17 @@ pub(super) fn kind(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     reply.status(entry.map_or("none", |entry| entry.type_name()));
 }
 
-/// `EXPECT key version`: 1 if the key has this version, 0 standing for no key; else 0.
+/// `EXPECT key token`: 1 if the key is unmodified since `VERSION` replied this token; else 0.
 pub(super) fn expect(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    match number::parse_i64(args.get(2)) {
-        Some(expected) => {
-            reply.integer(i64::from(version_of(args, keyspace) == expected as u64));
-        }
-        None => BadArgument::Integer.write(reply),
-    }
+    let Some(token) = number::parse_u64(args.get(2)) else {
+        return BadArgument::Integer.write(reply);
+    };
+    reply.integer(keyspace.is_unmodified(key_at(args, keyspace, 1), token).into());
 }
 
-/// `VERSION key`: the packed version of the key, 0 for no key.
+/// `VERSION key`: [watches](Keyspace::watch) the key, and replies its token as a signed number.
 pub(super) fn version(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    reply.integer(version_of(args, keyspace) as i64);
+    reply.integer(keyspace.watch(key_at(args, keyspace, 1)).cast_signed());
 }
 
 /// `SLOT.COUNT`: the number of entries, those that have ended but were not met yet included.
@@ -130,10 +128,6 @@ pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 pub(super) fn select(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let selected = databases::named(args.get(1)).map(|database| keyspace.select(database));
     reply.integer(selected.is_ok().into());
-}
-
-fn version_of(args: &Args<'_>, keyspace: &mut Keyspace<'_>) -> u64 {
-    keyspace.get(key_at(args, keyspace, 1)).map_or(0, |entry| entry.version.packed())
 }
 
 struct ScanStep<'a> {

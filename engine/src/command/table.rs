@@ -202,9 +202,9 @@ const BASIC: &[Command] = commands! {
 pub(super) const INTERNAL: &[Command] = commands! {
     numbers from behind(CLIENT);
     "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(slot::expect),
-        "Whether a key still has a version, 0 standing for no key";
+        "Whether a watched key is unmodified";
     "version" 2 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(slot::version),
-        "The version of a key, 0 for no key";
+        "Watch a key, and return the token for its state";
     "slot.count" 1 [READONLY FAST] (0 0 0) Internal "0.1.0" Slot(slot::count),
         "The number of keys of a slot";
     "slot.scan" -3 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::scan),

@@ -378,11 +378,31 @@ fn one_key_goes_through_its_life() {
 #[test]
 fn a_version_is_expected_until_the_key_changes() {
     let mut slot = slot();
-    slot.all(&[("VERSION k", ":0"), ("EXPECT k 0", ":1"), ("SET k v", "+OK")]);
+    let absent = expectation(&mut slot);
+    slot.all(&[(&absent, ":1"), ("SET k v", "+OK")]);
     let version = slot.run("VERSION k");
     assert_eq!(version, format!(":{}", slot.version.packed() - 1));
     let expect = format!("EXPECT k {}", &version[1..]);
-    slot.all(&[(&expect, ":1"), ("EXPECT k 0", ":0"), ("EXPIRE k 100", ":1"), (&expect, ":0")]);
+    slot.all(&[(&expect, ":1"), (&absent, ":0"), ("EXPIRE k 100", ":1"), (&expect, ":0")]);
+}
+
+/// Watches `k`, and returns the command that checks it.
+fn expectation(slot: &mut Slot) -> String {
+    format!("EXPECT k {}", slot.run("VERSION k")[1..].parse::<i64>().unwrap().cast_unsigned())
+}
+
+/// Another leader may have created and deleted the key. An older version replies 0 for it.
+#[test]
+fn after_a_failover_an_absent_key_counts_as_modified_and_an_existing_key_does_not() {
+    let mut slot = slot();
+    let absent = expectation(&mut slot);
+    slot.version.term.0 += 2;
+    slot.all(&[(&absent, ":0"), ("EXPECT k 0", ":0")]);
+    assert_ne!(expectation(&mut slot), absent);
+    slot.all(&[(&absent, ":0"), ("XADD k 1 a 1", "$3 1-0")]);
+    let existing = expectation(&mut slot);
+    slot.version.term.0 += 2;
+    slot.all(&[(&existing, ":1")]);
 }
 
 /// Redis tells who watches a key of an APPEND even of nothing, and not of an empty SETRANGE.

@@ -46,6 +46,7 @@ impl Keyspace<'_> {
 
     /// Deletes every entry; the table that held them is returned, to be dropped in steps.
     pub fn clear(&mut self) -> Tables {
+        self.invalidate_watches_of_existing_keys();
         let old = self.tables.take_open();
         if !old.is_empty() {
             self.changed(0, &Record::Clear);

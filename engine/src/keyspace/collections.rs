@@ -168,6 +168,7 @@ impl Keyspace<'_> {
     ) {
         let (kind, is_empty) = (collection.read().kind(), collection.read().is_empty());
         self.tables.put_collection(key.hash, key.bytes, collection, expires, self.version);
+        self.invalidate_watch(key.hash);
         if is_empty {
             self.changed(key.hash, &Record::Delete(key.bytes));
         } else {

@@ -25,6 +25,7 @@ pub mod table;
 mod tables;
 pub(crate) mod tally;
 mod use_count;
+pub(crate) mod watches;
 
 pub use defrag::Mover;
 pub use entry::Entry;

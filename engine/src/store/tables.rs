@@ -7,6 +7,7 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
 use super::collection::OwnedCollection;
+use super::watches::Watches;
 use super::{KeyHasher, SlotTable};
 
 /// The tables of one slot. That of the database used last is *open*: it lies here and not behind a
@@ -20,6 +21,8 @@ pub struct Tables {
     database: Database,
     had_collections: bool,
     pub(crate) open: SlotTable,
+    /// Not replicated, and not counted as memory of entries.
+    pub(crate) watches: Option<Box<Watches>>,
 }
 
 impl Tables {

@@ -10,6 +10,7 @@ use piccolo_schema::ids::Slot;
 use smallvec::SmallVec;
 
 use super::sizes::{Size, Sizes};
+use super::watches::Watches;
 use crate::slot_set::SlotSet;
 use crate::store::{SlotTable, Tables};
 
@@ -181,6 +182,11 @@ impl CountedTable {
         let result = change(table);
         debug_assert!(before == measure(table), "it has changed more");
         result
+    }
+
+    /// The records of watched keys, which are in no sum.
+    pub(crate) fn watches_mut(&mut self) -> &mut Option<Box<Watches>> {
+        &mut self.0.watches
     }
 
     /// Puts another table in its place.

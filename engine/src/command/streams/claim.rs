@@ -2,7 +2,7 @@
 
 use super::groups::{self, Asker};
 use super::id::Id;
-use super::layout::{Group, Pending, Stream, Writer, alter};
+use super::layout::{Group, Pending, Stream, Writer, alter_groups};
 use super::pending::idle_ms;
 use super::room::{Room, write_delivered};
 use crate::command::bad_argument::streams::{BadStream, echoed};
@@ -122,7 +122,7 @@ pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
     let mut claim = Claim::parse(call, "XCLAIM")?;
     let ids: Vec<_> = call.args.iter().skip(5).map_while(|word| Id::parse(word).ok()).collect();
     let last = claim.take_options(call.args.iter().skip(5 + ids.len()))?;
-    alter(call.keyspace, call.key, |stream| {
+    alter_groups(call.keyspace, call.key, |stream| {
         claim.take_all(stream, &ids, call.reply)?;
         if last > group.last {
             stream.set_group(Group { last, ..group });
@@ -153,7 +153,8 @@ pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
     call.reply.array(3);
     rest.next().map_or(Id::ZERO, |pending| pending.id).write(call.reply);
     drop(rest);
-    let deleted = alter(call.keyspace, call.key, |it| claim.take_all(it, &found, call.reply))??;
+    let deleted =
+        alter_groups(call.keyspace, call.key, |it| claim.take_all(it, &found, call.reply))??;
     write_ids(&deleted, call.reply);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Groups and their consumers: XGROUP, and how other commands find them.
 
 use super::id::Id;
-use super::layout::{Consumer, Group, NAME_BYTES_MAX, Stream, UNKNOWN, Writer, alter};
+use super::layout::{Consumer, Group, NAME_BYTES_MAX, Stream, UNKNOWN, Writer, alter_groups};
 use crate::command::bad_argument::streams::{BadStream, echoed};
 use crate::command::bad_argument::{BadArgument, integer};
 use crate::command::collections::arguments::is;
@@ -132,7 +132,7 @@ fn edit(
     change: impl FnOnce(&mut Writer<'_, '_>, &Args<'_>, &mut Reply<'_>) -> Outcome,
 ) -> Outcome {
     let key = key_at(call.args, call.keyspace, 2);
-    alter(call.keyspace, key, |stream| {
+    alter_groups(call.keyspace, key, |stream| {
         if !creates && !stream.read().exists() {
             return Err(BadStream::NoStream.into());
         }

@@ -191,6 +191,15 @@ pub(super) fn alter<R>(
     keyspace.alter(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
 }
 
+/// As [`alter`], for an edit of consumer groups: as in Redis, WATCH does not count it.
+pub(super) fn alter_groups<R>(
+    keyspace: &mut Keyspace<'_>,
+    key: Key<'_>,
+    edit: impl FnOnce(&mut Writer<'_, '_>) -> R,
+) -> Result<R, Unfit> {
+    keyspace.alter_unwatched(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
+}
+
 impl Writer<'_, '_> {
     pub(super) fn read(&self) -> Stream<'_> {
         Stream(self.0.read())

@@ -2,7 +2,7 @@
 
 use super::groups;
 use super::id::Id;
-use super::layout::{Stream, alter};
+use super::layout::{Stream, alter_groups};
 use super::room::Room;
 use crate::command::bad_argument::{BadArgument, integer};
 use crate::command::collections::arguments::is;
@@ -16,7 +16,7 @@ pub(super) fn idle_ms(since_ms: i64, now_ms: i64) -> i64 {
 /// `key group id [id ...]`
 pub(super) fn xack(call: &mut Call<'_, '_, '_>) -> Outcome {
     let group = call.args.get(2);
-    alter(call.keyspace, call.key, |stream| {
+    alter_groups(call.keyspace, call.key, |stream| {
         let ids = match stream.read().group(group) {
             Some(_) => Id::parse_all(call.args.iter().skip(3))?,
             None => Vec::new(),

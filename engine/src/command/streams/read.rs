@@ -3,7 +3,7 @@
 use super::groups::{self, Asker};
 use super::id::Id;
 use super::lag::Extent;
-use super::layout::{Group, Pending, Stream, Writer, alter};
+use super::layout::{Group, Pending, Stream, Writer, alter_groups};
 use super::room::{ITEM_BYTES, Room, write_delivered};
 use crate::command::bad_argument::streams::BadStream;
 use crate::command::bad_argument::{BadArgument, integer};
@@ -128,7 +128,7 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
         if id != NEW || !ids.is_empty() {
             write_delivered(stream, &ids, &mut parts.begin(key, call.reply));
         }
-        alter(call.keyspace, key, |stream| match id {
+        alter_groups(call.keyspace, key, |stream| match id {
             _ if ids.is_empty() => asker.note(stream, false),
             NEW => {
                 advance(stream, group, &ids);

@@ -28,6 +28,7 @@ mod serve;
 pub(crate) mod share;
 pub(crate) mod shelving;
 mod shortage;
+pub(crate) mod watch_limit;
 mod watchers;
 
 use std::collections::BTreeMap;
@@ -79,6 +80,8 @@ pub(crate) struct Slots {
     /// Tables that were dropped: giving one back at once may take seconds.
     graves: Vec<Tables>,
     scratch: Scratch,
+    /// Keys watched since the records of watched keys were last counted.
+    watches_renewed: usize,
 }
 
 impl Slots {
@@ -110,6 +113,7 @@ impl Slots {
             resting: BTreeMap::new(),
             graves: Vec::new(),
             scratch: Scratch::default(),
+            watches_renewed: 0,
         }
     }
 

@@ -166,6 +166,9 @@ impl Slots {
         });
         self.allowance.spend_time(self.scripts.conclude(&mut around.context.now.wall));
         self.scratch.keep_spans(spans);
+        if kind == RequestKind::Sweep {
+            self.limit_watches(place);
+        }
         awaited
     }
 

@@ -53,7 +53,7 @@ impl Transaction {
     }
 }
 
-/// A key under WATCH and the version it had, zero for no key.
+/// A key under WATCH and the token that its leader returned, in the form of a version.
 #[derive(Clone, Debug)]
 pub(crate) struct Watched {
     pub(crate) key: Vec<u8>,

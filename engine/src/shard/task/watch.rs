@@ -1,4 +1,4 @@
-//! WATCH: the versions that keys have now.
+//! WATCH: the tokens that the leaders of keys return for their current state.
 
 use piccolo_schema::ids::Version;
 use piccolo_schema::link::RequestKind;

@@ -5,3 +5,4 @@ mod cluster;
 mod keyspace;
 mod ordering;
 mod wal;
+mod watch;

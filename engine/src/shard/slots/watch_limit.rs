@@ -1,0 +1,34 @@
+//! The bound on a shard's [records of watched keys](crate::store::watches). A leader does not learn
+//! of UNWATCH or of a closed connection, so it drops the records that were not used recently.
+
+use super::Slots;
+
+/// Keys that are watched in a shard before its records are counted, and records above which they
+/// are then aged. A shard has three times as many at most: about 5 MB.
+pub(crate) const WATCHES_PER_GENERATION: usize = 1 << 15;
+
+impl Slots {
+    /// Accounts for the keys that were just watched in the slot at `place`.
+    #[inline(never)]
+    pub(super) fn limit_watches(&mut self, place: usize) {
+        let Some(watches) = self.seats[place].table.watches_mut() else { return };
+        self.watches_renewed += watches.take_renewed();
+        if self.watches_renewed < WATCHES_PER_GENERATION {
+            return;
+        }
+        self.watches_renewed = 0;
+        if self.watch_records() > WATCHES_PER_GENERATION {
+            for seat in &mut self.seats {
+                if let Some(watches) = seat.table.watches_mut() {
+                    watches.age();
+                }
+                seat.table.watches_mut().take_if(|watches| watches.len() == 0);
+            }
+        }
+    }
+
+    /// Number of records in all slots.
+    pub(crate) fn watch_records(&self) -> usize {
+        self.seats.iter().filter_map(|seat| seat.table.watches.as_ref()).map(|it| it.len()).sum()
+    }
+}
