@@ -283,8 +283,7 @@ fn a_whole_database_may_fill_its_node_and_is_never_evicted() {
         until(HANG_LIMIT, "who is refused is told why", || {
             key += 1;
             let said = cache.call(&["SET", &key.to_string(), &value]).text();
-            let why = if policy == "noeviction" { "have keys evicted" } else { "16 to 31" };
-            said.contains(why).then_some(()).ok_or(said)
+            said.contains("16 to 31").then_some(()).ok_or(said)
         });
     }
 }

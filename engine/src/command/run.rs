@@ -16,8 +16,8 @@ pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory
      Raise that, or have keys evicted: CONFIG SET maxmemory-policy allkeys-lru, on every node";
 
 /// No memory is enough for what the command would write.
-pub(crate) const NEVER_FITS: &str = "OOM this is longer than the smallest node may hold in one of \
-     its shards: its --max-memory divided by its --shards";
+pub(crate) const NEVER_FITS: &str =
+    "OOM this is longer than the smallest node may hold: raise its --max-memory";
 
 /// How what the client has not queued begins in a unit: no client's command can, since these names
 /// are internal.

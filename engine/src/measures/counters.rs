@@ -176,6 +176,10 @@ pub struct Shared {
     pub calls: SharedCalls,
     pulse: Pulse,
     pub(crate) databases: Sizes,
+    /// Rounds that the shard's eviction has made over its entries.
+    pub(crate) eviction_rounds: Gauge,
+    /// 1 if it has found nothing to evict.
+    pub(crate) eviction_exhausted: Gauge,
     pub(crate) scripts: Arc<ScriptGauges>,
     pub(crate) slowlog: SharedSlowlog,
     pub(crate) log: LogGauges,

@@ -164,9 +164,7 @@ impl Node {
             percent_if_full(report, was_full, own_max).map(|percent| (node, percent))
         });
         let full = full.collect();
-        let shards = |id| Some(self.gossip.members().find(|member| member.id == id)?.shards);
-        let rooms = others().filter_map(|(id, report)| room_of_shard(report, shards(id)?));
-        let least_room = rooms.min();
+        let least_room = others().filter_map(|(_, report)| room_of_node(report)).min();
         let (features, bonds) = (self.gossip.features(), Bonds::default());
         let is_old =
             |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
@@ -186,9 +184,9 @@ fn percent_if_full(report: &Report, was_full: bool, own_max: u64) -> Option<u32>
     (memory_max > 0 && full).then(|| u32::try_from(percent).unwrap_or(u32::MAX))
 }
 
-/// Bytes of entries that each of the `shards` of a node may hold, if there is a limit.
-fn room_of_shard(report: &Report, shards: u16) -> Option<u64> {
-    (report.memory_max > 0).then(|| report.memory_max / u64::from(shards.max(1)))
+/// Bytes of entries that a node may hold, if there is a limit.
+fn room_of_node(report: &Report) -> Option<u64> {
+    (report.memory_max > 0).then_some(report.memory_max)
 }
 
 /// What the operator is told when so many members are gone that the others are no majority.
@@ -240,9 +238,9 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_shared_by_the_shards_of_a_node() {
-        let room = |memory_max| room_of_shard(&Report { memory_max, ..Report::default() }, 4);
-        assert_eq!([room(0), room(1000)], [None, Some(250)]);
+    fn the_room_of_a_node_is_its_whole_limit() {
+        let room = |memory_max| room_of_node(&Report { memory_max, ..Report::default() });
+        assert_eq!([room(0), room(1000)], [None, Some(1000)]);
     }
 
     #[test]

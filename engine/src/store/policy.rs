@@ -65,6 +65,16 @@ impl Policy {
         matches!(self, Self::AllLru | Self::AllLfu | Self::VolatileLru | Self::VolatileLfu)
     }
 
+    /// The policy that evicts the same kind of entries, whether they are used or not.
+    #[must_use]
+    pub const fn ignoring_uses(self) -> Self {
+        match self {
+            Self::AllLru | Self::AllLfu => Self::AllRandom,
+            Self::VolatileLru | Self::VolatileLfu => Self::VolatileRandom,
+            other => other,
+        }
+    }
+
     /// Whether people expect it to tell how often a key was used.
     pub const fn tells_uses(self) -> bool {
         matches!(self, Self::AllLfu | Self::VolatileLfu)

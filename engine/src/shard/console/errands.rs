@@ -38,6 +38,7 @@ impl Console {
                     slots.eviction.follow(setting);
                 }
             }
+            Errand::Evict => _ = context.measure_memory(),
             Errand::CountFrom(baseline) => self.baseline.clone_from(baseline),
             Errand::Slowlog(count) => context.slowlog.write(*count, reply),
             Errand::SlowlogLength => reply.integer(context.slowlog.len() as i64),

@@ -58,7 +58,7 @@ pub struct Members {
     /// Nodes whose entries take more memory than they may, or did and are not relieved yet; and
     /// percent of it that they take.
     pub full: BTreeMap<NodeId, u32>,
-    /// Bytes of entries that each shard of every other node may hold; `None` without a limit.
+    /// Bytes of entries that every other node may hold; `None` without a limit.
     pub least_room: Option<u64>,
     /// Whether this node sees more than half of the members, or half of them with the lowest
     /// name: only then may it bring back slots of those that are gone.

@@ -64,7 +64,7 @@ impl Context {
             members: Arc::default(),
             wish: Arc::default(),
             settings: Settings { limits, password, doors: Doors::default(), acks, disk: None },
-            memory: MemoryLimit { node_bytes_max: memory_max, policy, ..MemoryLimit::default() },
+            memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),
             slowlog: Slowlog::new(index, shards),
             shared,
@@ -115,32 +115,10 @@ impl Context {
     }
 
     pub(crate) fn limit_memory(&mut self) {
-        self.memory.share_out(self.shards, &self.members, self.settings.limits);
-        self.memory.shard_bytes_max = self.bytes_max_of(self.index);
+        self.memory.derive(&self.members, self.settings.limits);
+        self.measure_memory();
         self.published().memory_bytes_max.set(self.memory.node_bytes_max as u64);
         self.published().evicts.set(u64::from(self.memory.policy.evicts()));
-    }
-
-    /// Whether this shard holds as much as it may.
-    #[inline]
-    pub(crate) fn is_full(&self) -> bool {
-        let bytes = self.counters.tally.bytes();
-        bytes > self.memory.shard_bytes_max && bytes > self.bytes_max_of(self.index)
-    }
-
-    /// Bytes that a shard may hold just now. A whole database may fill the node, in whichever shard
-    /// it lies; what such databases leave is shared out evenly.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn bytes_max_of(&self, shard: u16) -> usize {
-        if self.memory.node_bytes_max == 0 {
-            return usize::MAX;
-        }
-        let own = self.shared[usize::from(shard)].databases.lasting_bytes();
-        let left = self.memory.node_bytes_max.checked_sub(Shared::lasting_bytes(&self.shared));
-        left.map_or(own.saturating_sub(1), |left| {
-            own.saturating_add(left / usize::from(self.shards))
-        })
     }
 
     /// The counts of this shard as others see them.

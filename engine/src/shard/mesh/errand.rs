@@ -27,6 +27,8 @@ pub(crate) enum Errand {
     UnpauseClients,
     /// Change settings.
     Change(Vec<Setting>),
+    /// Measure the memory of the node, and evict if it is short: the sender does not.
+    Evict,
     /// INFO counts from these.
     CountFrom(Baseline),
     /// At most so many of the latest entries of its slow log.

@@ -1,10 +1,10 @@
 //! Room made by evicting entries of slots that are led here.
 //!
-//! Who leads a slot evicts in it, as a change like any other. A shard begins a little below its
+//! Who leads a slot evicts in it, as a change like any other. A node begins a little below its
 //! limit, so that commands seldom find it full, and each leader gives up as much as is written to
 //! its own slots: so none runs empty for what others take in. Only what is above the limit is
 //! shared out, by how much each leads. So it is where the one that is full is another node with
-//! copies of slots that are led here.
+//! copies of slots that are led here. The shards of a node [keep pace](super::balance).
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::features::MAKES_ROOM;
 use piccolo_schema::time::Moment;
 
+use super::balance;
 use super::seat::Seat;
 use crate::shard::context::Context;
 use crate::shard::context::members::Members;
@@ -22,11 +23,14 @@ use crate::store::{Hand, Policy, Victims};
 /// Seats without entries to evict that take as long as a look at one.
 const SEATS_PER_LOOK: usize = 8;
 
-/// A shard evicts above its limit less this part of it.
+/// A node evicts above its limit less this part of it.
 const MARGIN: usize = 64;
 
-/// Rounds of the hand without a victim after which there is none: it takes one use at a time, and
-/// there are three.
+/// Above its limit by this part of it, a node evicts at once wherever it is written to.
+const URGENT: usize = 16;
+
+/// Rounds of the hand without a victim after which one round ignores uses. It takes one use at a
+/// time and there are three, so every entry that is left is used in every round.
 const ROUNDS_IN_VAIN: usize = 4;
 
 /// Percent of its limit to which a node that was full is brought. Until then it counts as full.
@@ -48,8 +52,14 @@ pub(crate) struct Eviction {
     /// Seats passed since the last victim, and what they had.
     in_vain: usize,
     seen: Seen,
+    /// Rounds of the hand, for [`balance`].
+    rounds: u64,
     /// Nothing is left that may be evicted, as far as is known: what needs memory is refused.
     pub(crate) is_barren: bool,
+    /// The last search found nothing, when slots led here had grown to this, as the tally counts.
+    exhausted_at: Option<usize>,
+    /// Bytes of this shard when it last asked its siblings to evict.
+    asked_at_bytes: usize,
     pub(super) victims: Victims,
     /// Nothing was found: when it is looked again.
     pub(super) again: Option<Moment>,
@@ -78,7 +88,7 @@ impl Eviction {
     pub(crate) fn follow(&mut self, setting: &Setting) {
         match setting {
             Setting::MemoryMax(_) => self.crest = None,
-            Setting::Policy(_) => *self = Self::default(),
+            Setting::Policy(_) => *self = Self { rounds: self.rounds, ..Self::default() },
             Setting::Password(_)
             | Setting::SlowlogSlowerThan(_)
             | Setting::SlowlogEntriesMax(_) => {}
@@ -87,26 +97,76 @@ impl Eviction {
 
     /// Whether more is held than the limit allows for by far.
     pub(super) fn is_far_above(&mut self, context: &Context) -> bool {
-        self.excess(context) > context.memory.shard_bytes_max / MARGIN
+        self.excess(context) > context.memory.limit() / MARGIN
     }
 
-    /// Bytes held above the limit, but for those that are so since it was lowered.
+    /// Whether so much is held that eviction waits for no other shard and no later turn.
+    pub(super) fn is_urgent(&mut self, context: &Context) -> bool {
+        self.excess(context) > context.memory.limit() / URGENT
+    }
+
+    /// Bytes that the node holds above the limit, but for those that are so since it was lowered.
     pub(super) fn excess(&mut self, context: &Context) -> usize {
-        let bytes = context.counters.tally.bytes();
+        let bytes = context.node_bytes();
         let crest = self.crest.map_or(bytes, |crest| crest.min(bytes));
-        let crest = crest.max(context.memory.shard_bytes_max);
+        let crest = crest.max(context.memory.limit());
         self.crest = Some(crest);
         bytes.saturating_sub(crest)
     }
 
+    /// Whether the last search found nothing to evict, and nothing was added since.
+    pub(super) fn is_exhausted(&self, context: &Context) -> bool {
+        self.exhausted_at.is_some_and(|at| above(context.counters.tally.grown(), at) == 0)
+    }
+
+    /// Ends the rest after a search that found nothing, if a node is full and something was added
+    /// that may be evictable.
+    pub(super) fn reconsider(&mut self, context: &Context) {
+        let has_grown = self.exhausted_at.is_some() && !self.is_exhausted(context);
+        if has_grown && (context.is_full() || !context.members.full.is_empty()) {
+            self.look_afresh();
+        }
+    }
+
+    /// Whether this shard leaves eviction to siblings whose hands are behind its own.
+    pub(super) fn waits(&mut self, context: &Context) -> bool {
+        let Some(rounds_max) = balance::rounds_max(context) else { return false };
+        self.rounds = self.rounds.min(rounds_max);
+        self.rounds == rounds_max && context.members.full.is_empty() && !self.is_urgent(context)
+    }
+
+    /// Tells the siblings where the hand is. Returns whether they have to be woken to evict.
+    pub(super) fn publish(&mut self, context: &Context) -> bool {
+        let is_exhausted = self.is_exhausted(context);
+        context.published().eviction_rounds.set(self.rounds);
+        context.published().eviction_exhausted.set(is_exhausted.into());
+        let bytes = context.counters.tally.bytes();
+        self.asked_at_bytes = self.asked_at_bytes.min(bytes);
+        let wakes = context.node_bytes() > mark(context)
+            && bytes > self.asked_at_bytes + context.stride()
+            && (self.exhausted_at.is_some() || self.waits(context) || context.is_full());
+        if wakes {
+            self.asked_at_bytes = bytes;
+        }
+        wakes
+    }
+
     /// Bytes that slots led here have too many.
     pub(super) fn surplus(&mut self, context: &Context) -> usize {
-        let mark = mark(context);
-        let tally = &context.counters.tally;
-        let (bytes, grown) = (tally.bytes(), tally.grown());
+        let (mark, limit) = (mark(context), context.memory.limit());
+        let (tally, grown) = (&context.counters.tally, context.counters.tally.grown());
+        let bytes = if context.node_bytes() > mark { context.measure_memory() } else { 0 };
         if bytes <= mark && context.members.full.is_empty() {
             self.brim = None;
             self.look_afresh();
+            return 0;
+        }
+        if self.waits(context) {
+            self.brim = None;
+            if bytes <= limit {
+                // The siblings find victims, so no used entry has to go here.
+                self.in_vain = 0;
+            }
             return 0;
         }
         self.brim.get_or_insert(grown);
@@ -114,12 +174,13 @@ impl Eviction {
         // Nodes that make no room would take all of it that is made here.
         let shared = context.members.features & MAKES_ROOM != 0;
         let due = led == all || shared && context.now.moment >= self.share_due;
-        if bytes > context.memory.shard_bytes_max && due {
-            let part = (bytes - mark) as u128 * led / all.max(1);
-            self.lower_brim(grown, part as usize);
+        if due && (bytes > limit || bytes > mark && balance::is_awaited(context, self.rounds)) {
+            let part = balance::own_part(context, self.rounds, bytes - mark) as u128;
+            // A shard that leads nothing searches, too: its siblings must learn that it finds none.
+            self.lower_brim(grown, ((part * led / all.max(1)) as usize).max(1));
             self.share_due = context.now.moment + SHARED_OUT;
         } else if due && led < all && bytes > mark && has_more_than_its_share(context) {
-            self.lower_brim(grown, context.memory.shard_bytes_max / MARGIN);
+            self.lower_brim(grown, limit / MARGIN / usize::from(context.shards));
             self.share_due = context.now.moment + SHARED_OUT;
         }
         self.brim.map_or(0, |brim| above(grown, brim))
@@ -163,7 +224,10 @@ impl Eviction {
             self.seen.entries |= gives_room;
             self.seen.candidates |= candidates;
             let passed = if candidates {
-                self.pass_table(context, &mut seats[place], (&mut looks, bytes), victims)
+                let ignores_uses = self.in_vain >= ROUNDS_IN_VAIN * seats.len();
+                let policy = context.memory.policy;
+                let policy = if ignores_uses { policy.ignoring_uses() } else { policy };
+                self.pass_table(context, policy, &mut seats[place], (&mut looks, bytes), victims)
             } else {
                 self.hand.skip();
                 skipped += 1;
@@ -183,11 +247,18 @@ impl Eviction {
             } else if self.is_in_vain(seats.len()) {
                 let barren = self.seen.entries;
                 self.look_afresh();
-                self.is_barren = barren;
+                (self.is_barren, self.exhausted_at) =
+                    (barren, Some(context.counters.tally.grown()));
                 // What grows where no room is short is not owed later.
                 self.brim.take_if(|_| !barren);
                 self.again = Some(context.now.moment + REST);
-                break;
+                looks = 0;
+            }
+            if passed && self.place == 0 {
+                self.rounds += 1;
+                if self.waits(context) {
+                    break;
+                }
             }
         }
     }
@@ -196,6 +267,7 @@ impl Eviction {
     fn pass_table(
         &mut self,
         context: &Context,
+        policy: Policy,
         seat: &mut Seat,
         limits: (&mut usize, usize),
         victims: &mut Victims,
@@ -204,7 +276,7 @@ impl Eviction {
         let Some(database) = next(seat, self.database) else { return true };
         let number = self.place * Database::COUNT + usize::from(database.number());
         let passed = seat.table.change_uncounted(database, |table| {
-            self.hand.pass(context.memory.policy, &context.hasher, (number, table), limits, victims)
+            self.hand.pass(policy, &context.hasher, (number, table), limits, victims)
         });
         self.database = database.number() + u8::from(passed);
         passed && next(seat, self.database).is_none()
@@ -213,12 +285,12 @@ impl Eviction {
     /// Begins anew to look for victims.
     pub(super) fn look_afresh(&mut self) {
         (self.in_vain, self.seen) = (0, Seen::default());
-        (self.is_barren, self.again) = (false, None);
+        (self.is_barren, self.exhausted_at, self.again) = (false, None, None);
     }
 
     /// Whether all was looked at without a victim. Uses are taken one in a round.
     fn is_in_vain(&self, seats: usize) -> bool {
-        let rounds = if self.seen.candidates { ROUNDS_IN_VAIN } else { 1 };
+        let rounds = if self.seen.candidates { ROUNDS_IN_VAIN + 1 } else { 1 };
         self.in_vain >= rounds * seats
     }
 
@@ -245,7 +317,7 @@ fn room_beside_the_fullest(context: &Context) -> Option<usize> {
     let percent = *context.members.full.values().max()? as usize;
     let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
     let there = tally.bytes() * (RELIEVED_PERCENT as usize).checked_sub(percent)? / percent;
-    let here = mark(context).checked_sub(tally.bytes())?;
+    let here = mark(context).checked_sub(context.node_bytes())? / usize::from(context.shards);
     Some(there.min(here) * tally.leads().len() / held.max(1) / 2)
 }
 
@@ -262,7 +334,7 @@ fn gives_room(context: &Context, seat: &Seat) -> bool {
     let is_copied_to_full = |group: &Group| {
         !full.is_empty() && group.config().voters.iter().any(|id| full.contains_key(id))
     };
-    let is_short_here = context.counters.tally.bytes() > mark(context);
+    let is_short_here = context.node_bytes() > mark(context);
     let group = seat.group.as_ref().filter(|_| !seat.table.is_empty());
     group.is_some_and(|group| group.serves() && (is_short_here || is_copied_to_full(group)))
 }
@@ -273,9 +345,9 @@ fn has_candidates(policy: Policy, seat: &Seat) -> bool {
     caches.any(|(_, table)| !policy.is_volatile() || table.first_expiry().is_some())
 }
 
-/// Bytes above which this shard evicts.
+/// Bytes above which this node evicts.
 fn mark(context: &Context) -> usize {
-    context.memory.shard_bytes_max - context.memory.shard_bytes_max / MARGIN
+    context.memory.limit() - context.memory.limit() / MARGIN
 }
 
 #[cfg(test)]
@@ -392,6 +464,29 @@ mod tests {
         }
         (0..20).for_each(|_| wait(&mut shard));
         assert_eq!(say(&mut shard, client, &[b"SET", b"k", b"v"]), b"+OK\r\n");
+    }
+
+    /// Each write renews the uses of the list before the hand has come round.
+    #[test]
+    fn a_list_that_grows_without_pause_is_evicted_and_nothing_is_refused() {
+        for (policy, writes_others) in
+            [(Policy::AllLru, false), (Policy::AllLru, true), (Policy::VolatileLfu, false)]
+        {
+            let (mut shard, client) = shard(policy);
+            for number in 0..3 * LIMIT / 10_000 {
+                let mut pipeline = task::command(&[b"RPUSH", b"log", &[b'x'; 1000]]).repeat(10);
+                pipeline.extend(task::command(&[b"EXPIRE", b"log", b"9999"]));
+                if writes_others {
+                    pipeline.extend(task::command(&[b"SET", &number.to_be_bytes(), b"v"]));
+                }
+                shard.received(client, &pipeline);
+                shard.turn();
+                let said = String::from_utf8_lossy(shard.output(client)).into_owned();
+                shard.sent(client, said.len());
+                assert!(!said.contains('-'), "{policy}: {said}");
+                assert!(bytes(&shard) < LIMIT + LIMIT / 10, "{policy}: {} bytes", bytes(&shard));
+            }
+        }
     }
 
     #[test]

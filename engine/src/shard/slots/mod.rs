@@ -6,6 +6,7 @@
 
 mod acknowledgement;
 mod allowance;
+mod balance;
 pub(crate) mod change_feed;
 mod changing;
 pub(crate) mod durability;

@@ -78,9 +78,10 @@ impl Slots {
             return false;
         }
         let Seat { table, group: Some(group), .. } = seat else { return false };
-        let (version, full) = (group.next_version(), context.is_full());
+        let version = group.next_version();
+        let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
         let Context { hasher, memory, counters, members, .. } = context;
-        if full && call.command.needs_memory() {
+        if full {
             // Room is made, or refused, by who has the whole shard.
             return false;
         }

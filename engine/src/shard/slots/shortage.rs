@@ -8,6 +8,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
 use super::Slots;
+use super::balance;
 use super::eviction::table_of;
 use super::routes::Destination;
 use crate::command::Command;
@@ -16,7 +17,9 @@ use crate::measures::counters::Shared;
 use crate::resp::Args;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
+use crate::shard::mesh::errand::Errand;
 use crate::shard::task::{Queued, with_args};
+use crate::store::Policy;
 
 /// Entries that one step looks at: about a millisecond, if all are evicted.
 pub(super) const STEP_LOOKS_MAX: usize = 2048;
@@ -27,23 +30,33 @@ pub(super) const COMMAND_LOOKS_MAX: usize = 256;
 /// Percent of its limit beyond which a node that evicts is taken to have nothing left to evict.
 const OVERFULL_PERCENT: u32 = 110;
 
-/// Percent of its limit that a node may hold while other leaders make room for a whole database.
+/// Percent of its limit that a node may hold while other shards or leaders make room.
 const AWAITING_PERCENT: u32 = 150;
 
 const NEVER_EVICTED: &str = "OOM command not allowed when used memory > 'maxmemory'. The \
      databases 16 to 31 are never evicted: raise that, or delete keys";
 
+const NONE_EXPIRES: &str = "OOM command not allowed when used memory > 'maxmemory'. The \
+     maxmemory-policy evicts only keys with a time to live, and none is left: raise 'maxmemory', \
+     or CONFIG SET maxmemory-policy allkeys-lru, on every node";
+
+const LED_ELSEWHERE: &str = "OOM command not allowed when used memory > 'maxmemory'. This node has \
+     nothing left to evict, and other nodes lead the keys that fill the memory: raise 'maxmemory', \
+     or check that every node has this maxmemory-policy";
+
 impl Slots {
     /// Evicts what there is to evict, for about a millisecond.
     pub(crate) fn tend_eviction(&mut self, around: &mut Around) {
         let bytes = self.eviction.surplus(&around.context);
-        if self.eviction.again.is_some_and(|again| around.context.now.moment < again) {
-            self.eviction.goes_on = false;
-            return;
+        self.eviction.reconsider(&around.context);
+        self.eviction.again.take_if(|again| *again <= around.context.now.moment);
+        self.eviction.goes_on = self.eviction.again.is_none()
+            && bytes > 0
+            && self.evict(around, bytes, STEP_LOOKS_MAX) < bytes
+            && self.eviction.again.is_none();
+        if around.context.shards > 1 && self.eviction.publish(&around.context) {
+            around.mesh.tell_all(&Errand::Evict);
         }
-        self.eviction.again = None;
-        let freed = if bytes > 0 { self.evict(around, bytes, STEP_LOOKS_MAX) } else { 0 };
-        self.eviction.goes_on = freed < bytes && self.eviction.again.is_none();
     }
 
     /// Why what needs memory is refused in the slot at `place`, if it is. If entries may be
@@ -61,8 +74,7 @@ impl Slots {
                 self.is_beyond_relief(&around.context, place) || self.refuses(around, place, bytes);
             return is_refused.then_some(NEVER_EVICTED);
         }
-        if around.context.memory.policy.evicts() && bytes > around.context.memory.least_shard_bytes
-        {
+        if around.context.memory.policy.evicts() && bytes > around.context.memory.least_node_bytes {
             return Some(NEVER_FITS);
         }
         if self.eviction.is_barren && is_relief_due(&around.context) {
@@ -89,28 +101,46 @@ impl Slots {
         if !around.context.memory.policy.evicts() {
             return true;
         }
-        if !around.context.is_full() || self.eviction.is_barren {
-            return !self.makes_room(&around.context);
+        self.eviction.reconsider(&around.context);
+        if around.context.is_full() && !self.eviction.is_barren {
+            self.make_room(around, bytes);
         }
+        let context = &around.context;
+        // A shard that leads no entries is not barren, but a write may add one that never expires.
+        let is_hopeless = context.memory.policy.is_volatile()
+            && self.eviction.is_exhausted(context)
+            && context.is_full()
+            && (context.counters.tally.copied() == 0 || self.eviction.is_far_above(context));
+        !self.makes_room(context) || is_hopeless && !does_sibling_make_room(context)
+    }
+
+    /// Evicts for a command of so many bytes that finds the node full.
+    fn make_room(&mut self, around: &mut Around, bytes: usize) {
         let surplus = self.eviction.surplus(&around.context);
         if !self.eviction.is_far_above(&around.context) {
             self.evict(around, surplus.min(2 * bytes), COMMAND_LOOKS_MAX);
-            return !self.makes_room(&around.context);
+            return;
         }
-        // A short command can make a long value, and few may be evicted by some policies: memory
-        // would grow while they are looked for.
+        // A short command can make a long value, few entries may be evictable, or those may be used
+        // between two steps: memory would grow while victims are looked for.
         let mut freed = self.evict(around, surplus, STEP_LOOKS_MAX);
-        if !around.context.memory.policy.is_volatile() {
-            return !self.makes_room(&around.context);
+        while let wanted @ 1.. = self.bytes_due(&around.context, bytes.saturating_sub(freed)) {
+            freed += self.evict(around, wanted, STEP_LOOKS_MAX);
         }
-        while freed < bytes && self.eviction.is_far_above(&around.context) {
-            match self.evict(around, bytes - freed, STEP_LOOKS_MAX) {
-                0 => return true,
-                more => freed += more,
-            }
+    }
+
+    /// Bytes to evict before a command is executed that has `uncovered` bytes without room.
+    fn bytes_due(&mut self, context: &Context, uncovered: usize) -> usize {
+        let eviction = &mut self.eviction;
+        if eviction.again.is_some() || eviction.waits(context) {
+            0
+        } else if !context.memory.policy.is_volatile() {
+            if eviction.is_urgent(context) { uncovered } else { 0 }
+        } else if eviction.is_far_above(context) {
+            uncovered.max(eviction.excess(context).saturating_sub(context.memory.limit() / 2))
+        } else {
+            0
         }
-        self.eviction.is_barren
-            || self.eviction.excess(&around.context) > around.context.memory.shard_bytes_max / 2
     }
 
     /// Evicts entries of about so many bytes, as changes of their slots, and looks at so many at
@@ -161,7 +191,7 @@ impl Slots {
         let memory = &context.memory;
         if command.needs_memory()
             && memory.policy.evicts()
-            && args.iter().any(|word| word.len() > memory.least_shard_bytes)
+            && args.iter().any(|word| word.len() > memory.least_node_bytes)
         {
             return Some(NEVER_FITS);
         }
@@ -218,13 +248,15 @@ impl Slots {
     }
 
     fn makes_room(&self, context: &Context) -> bool {
-        context.memory.policy.evicts() && (!self.eviction.is_barren || is_relief_due(context))
+        let is_barren = self.eviction.is_barren && self.eviction.is_exhausted(context);
+        context.memory.policy.evicts()
+            && (!is_barren || does_sibling_make_room(context) || is_relief_due(context))
     }
 
     fn is_short_at(&self, context: &Context, slot: Slot) -> bool {
         match self.destination(context, slot, 0) {
             Destination::Here => self.lacks_room(context, self.place(slot)),
-            Destination::Sibling(shard) => is_short_in(context, shard),
+            Destination::Sibling(_) => context.is_full(),
             Destination::Peer(node, _) => context.members.is_full(node),
             Destination::Nowhere => false,
         }
@@ -235,32 +267,44 @@ impl Slots {
 /// and its leaders do so in a moment.
 #[cold]
 fn is_relief_due(context: &Context) -> bool {
-    let Context { memory, shared, members, .. } = context;
-    let room = memory.least_shard_bytes.saturating_mul(context.shards.into());
-    let held: u64 = shared.iter().map(|shard| shard.bytes.get()).sum();
-    let percent = (held * 100).checked_div(memory.node_bytes_max as u64).unwrap_or(0);
+    let Context { memory, shared, .. } = context;
+    let room = memory.least_node_bytes;
     memory.policy.evicts()
         && !memory.policy.is_volatile()
         && (room / 100..=room).contains(&Shared::lasting_bytes(shared))
-        && percent <= AWAITING_PERCENT.into()
-        && members.full.values().all(|percent| *percent <= AWAITING_PERCENT)
+        && may_await_room(context)
 }
 
-/// Advises to evict, unless that is done and cannot help.
+/// Whether another shard of this node evicts in a moment, and a write need not wait for that.
+#[cold]
+fn does_sibling_make_room(context: &Context) -> bool {
+    balance::can_sibling_evict(context) && may_await_room(context)
+}
+
+/// Whether no node is so far above its limit that writes are refused before others have made room.
+fn may_await_room(context: &Context) -> bool {
+    let held = context.measure_memory() as u64;
+    let percent = (held * 100).checked_div(context.memory.node_bytes_max as u64).unwrap_or(0);
+    percent <= AWAITING_PERCENT.into()
+        && context.members.full.values().all(|percent| *percent <= AWAITING_PERCENT)
+}
+
+/// The refusal whose advice helps under the policy that is set.
 #[cold]
 fn why_full(context: &Context) -> &'static str {
     let Context { memory, shared, .. } = context;
-    let is_crowded_out = Shared::lasting_bytes(shared) > memory.node_bytes_max / 2;
-    if memory.policy.evicts() && is_crowded_out { NEVER_EVICTED } else { OUT_OF_MEMORY }
+    let lasting = Shared::lasting_bytes(shared);
+    match memory.policy {
+        _ if lasting > memory.least_node_bytes => NEVER_EVICTED,
+        Policy::Refuse => OUT_OF_MEMORY,
+        _ if lasting > memory.least_node_bytes / 2 => NEVER_EVICTED,
+        policy if policy.is_volatile() => NONE_EXPIRES,
+        _ => LED_ELSEWHERE,
+    }
 }
 
 fn is_short_anywhere(context: &Context) -> bool {
-    !context.members.full.is_empty() || (0..context.shards).any(|shard| is_short_in(context, shard))
-}
-
-fn is_short_in(context: &Context, shard: u16) -> bool {
-    let told = context.shared[usize::from(shard)].bytes.get() as usize;
-    if shard == context.index { context.is_full() } else { told > context.bytes_max_of(shard) }
+    !context.members.full.is_empty() || context.is_full()
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 mod catch_up;
 mod cluster;
 mod keyspace;
+mod memory;
+mod node;
 mod ordering;
 mod wal;
 mod watch;

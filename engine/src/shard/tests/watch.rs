@@ -1,56 +1,13 @@
 //! WATCH aborts a transaction if a watched key was modified, and for no other key.
 
-use std::time::Duration;
-
-use piccolo_schema::time::{Moment, Now, UnixMillis};
-
-use crate::shard::Shard;
+use super::node::Node;
 use crate::shard::context::settings::Setting;
 use crate::shard::slots::watch_limit::WATCHES_PER_GENERATION;
-use crate::shard::stream::StreamKey;
-use crate::shard::testing::{configure, connect, exchange, pair};
+use crate::shard::testing::{configure, exchange};
 use crate::store::Policy;
 
-/// Two shards, a watching client at the first and another client at the second.
-struct Node {
-    shards: [Shard; 2],
-    clients: [StreamKey; 2],
-    now: Now,
-}
-
+/// The first client watches.
 impl Node {
-    fn new() -> Self {
-        let now = Now { moment: Moment(1), wall: UnixMillis(1_700_000_000_000) };
-        let mut shards = pair(now);
-        let clients = shards.each_mut().map(connect);
-        Self { shards, clients, now }
-    }
-
-    fn call(&mut self, client: usize, line: &str) -> String {
-        let key = self.clients[client];
-        self.shards[client].received(key, format!("{line}\r\n").as_bytes());
-        while self.shards[client].output(key).is_empty() {
-            exchange(&mut self.shards);
-        }
-        let reply = String::from_utf8_lossy(self.shards[client].output(key)).into_owned();
-        self.shards[client].sent(key, reply.len());
-        reply
-    }
-
-    /// Has the other client run commands that are separated by semicolons. `SLEEP` takes a second.
-    fn run(&mut self, lines: &str) {
-        for line in lines.split("; ").filter(|line| !line.is_empty()) {
-            if line == "SLEEP" {
-                self.now.moment = self.now.moment + Duration::from_secs(1);
-                self.now.wall.0 += 1000;
-                self.shards.iter_mut().for_each(|shard| shard.set_now(self.now));
-            } else {
-                let reply = self.call(1, line);
-                assert!(!reply.starts_with('-'), "{line}: {reply}");
-            }
-        }
-    }
-
     /// Whether a transaction that reads `key` is executed.
     fn commits(&mut self, key: &str) -> bool {
         self.call(0, "MULTI");

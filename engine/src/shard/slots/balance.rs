@@ -1,0 +1,48 @@
+//! Which shards of a full node evict. Each has its own hand, and the hands keep pace: a shard whose
+//! hand is ahead waits for the others. So a key is evicted about as late as under one hand for the
+//! whole node, however unevenly the entries are spread over the shards.
+
+use crate::measures::counters::Shared;
+use crate::shard::context::Context;
+
+/// Rounds by which a hand that waits is ahead of the slowest: fewer than a used entry survives.
+const LEAD_ROUNDS: u64 = 2;
+
+/// The rounds at which this shard's hand waits; `None` if no sibling can evict.
+pub(super) fn rounds_max(context: &Context) -> Option<u64> {
+    let able = siblings(context).filter(|shard| can_evict(shard));
+    Some(able.map(|shard| shard.eviction_rounds.get()).min()? + LEAD_ROUNDS)
+}
+
+/// Whether another shard of the node may have something to evict.
+pub(super) fn can_sibling_evict(context: &Context) -> bool {
+    siblings(context).any(can_evict)
+}
+
+/// Whether another shard leaves its part to this one, whose hand has made so many `rounds`.
+pub(super) fn is_awaited(context: &Context, rounds: u64) -> bool {
+    siblings(context).any(|shard| !evicts_beside(shard, rounds))
+}
+
+/// This shard's part of `bytes` that the node has to free, by how much each evicting shard holds.
+pub(super) fn own_part(context: &Context, rounds: u64, bytes: usize) -> usize {
+    let evicting = siblings(context).filter(|shard| evicts_beside(shard, rounds));
+    let evictable =
+        |shard: &Shared| shard.bytes.get().saturating_sub(shard.databases.lasting_bytes() as u64);
+    let own = u128::from(evictable(context.published()).max(1));
+    let all = own + u128::from(evicting.map(evictable).sum::<u64>());
+    (bytes as u128 * own).div_ceil(all) as usize
+}
+
+fn evicts_beside(shard: &Shared, rounds: u64) -> bool {
+    can_evict(shard) && shard.eviction_rounds.get() < rounds + LEAD_ROUNDS
+}
+
+fn can_evict(shard: &Shared) -> bool {
+    shard.eviction_exhausted.get() == 0
+}
+
+fn siblings(context: &Context) -> impl Iterator<Item = &Shared> {
+    let own = usize::from(context.index);
+    context.shared[..own].iter().chain(&context.shared[own + 1..])
+}
