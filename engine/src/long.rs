@@ -54,9 +54,11 @@ impl Deref for Long {
 }
 
 /// A long value that an entry stores.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Stored {
     value: Long,
+    /// Bytes that are allocated for it: up to this length it grows in place.
+    capacity: usize,
     _mark: Weak<()>,
 }
 
@@ -69,10 +71,27 @@ impl Stored {
         &self.value
     }
 
+    /// Bytes that are allocated for the value.
+    pub fn capacity(&self) -> usize {
+        self.capacity
+    }
+
     /// Has the value changed in place, unless anybody else holds it. Returns whether it was.
     pub fn change(&mut self, change: impl FnOnce(&mut [u8])) -> bool {
+        self.grow_and_change(0, change)
+    }
+
+    /// The same, after zeros have made it at least `bytes` long, unless that exceeds its capacity.
+    pub(crate) fn grow_and_change(&mut self, bytes: usize, change: impl FnOnce(&mut [u8])) -> bool {
+        if bytes > self.capacity {
+            return false;
+        }
         let mut taken = std::mem::take(&mut self.value.bytes).try_into_mut();
-        let is_changed = taken.as_deref_mut().map(change).is_ok();
+        if let Ok(value) = &mut taken {
+            value.resize(bytes.max(value.len()), 0);
+            change(value);
+        }
+        let is_changed = taken.is_ok();
         self.value.bytes = taken.map_or_else(|shared| shared, Bytes::from);
         is_changed
     }
@@ -80,7 +99,14 @@ impl Stored {
 
 impl From<Long> for Stored {
     fn from(value: Long) -> Self {
-        Self { _mark: Arc::downgrade(&value.holders), value }
+        Self { _mark: Arc::downgrade(&value.holders), capacity: value.len(), value }
+    }
+}
+
+/// A value that may grow into the spare capacity of the vector.
+impl From<Vec<u8>> for Stored {
+    fn from(value: Vec<u8>) -> Self {
+        Self { capacity: value.capacity(), ..Long::from(Bytes::from(value)).into() }
     }
 }
 

@@ -9,7 +9,7 @@ use super::spec::{Command, Flags, Group, Place};
 
 /// What is told of a command beside what its row says.
 const NOTES: &[(&str, &str)] = &[
-    ("setbit", "Below bit 2^29. A string that grows is copied: set its last bit first."),
+    ("setbit", "Below bit 2^29."),
     ("client|getredir", "Always -1."),
     (
         "client|kill",

@@ -1,5 +1,6 @@
 //! Each command over one slot with a clock that stands still until told.
 
+mod growth;
 mod slot;
 
 use piccolo_schema::time::UnixMillis;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use piccolo_schema::ids::Version;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
 use super::collection::Large;
@@ -9,12 +10,18 @@ use super::held::Held;
 use super::shape::HELD_BYTES_MIN;
 use crate::long::{Long, Stored};
 
+/// The length in the shape of a string that grows in place. No value has it, so that none is taken
+/// to fit there.
+const GROWING_SHAPE_BYTES: usize = VALUE_BYTES_MAX + 1;
+
 /// What a value is written from.
 pub(super) enum Value<'a> {
     /// These bytes.
     Copy(&'a [u8]),
     /// These bytes, which are not copied if there are many.
     Share(Long),
+    /// A string of any length that is held, and may grow in place.
+    Growing(Box<Stored>),
     /// A collection, packed.
     Small(&'a [u8]),
     /// A collection in pages.
@@ -27,6 +34,7 @@ impl Value<'_> {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Large(_) => HELD_BYTES_MIN,
+            Self::Growing(_) => GROWING_SHAPE_BYTES,
             _ => self.bytes().len(),
         }
     }
@@ -37,7 +45,7 @@ impl Value<'_> {
         match self {
             Self::Copy(bytes) | Self::Small(bytes) => bytes,
             Self::Share(bytes) => bytes,
-            Self::Large(_) => &[],
+            Self::Growing(_) | Self::Large(_) => &[],
         }
     }
 
@@ -52,6 +60,7 @@ impl Value<'_> {
         let string = match self {
             Self::Copy(bytes) | Self::Small(bytes) => Bytes::copy_from_slice(bytes).into(),
             Self::Share(string) => string,
+            Self::Growing(stored) => return Held::String(*stored),
             Self::Large(large) => return Held::collection(large),
         };
         Held::String(Stored::from(string))

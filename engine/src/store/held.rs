@@ -41,7 +41,7 @@ impl Held {
     #[cold]
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::String(stored) => Stored::EXTRA_BYTES + stored.value().len(),
+            Self::String(stored) => Stored::EXTRA_BYTES + stored.capacity(),
             Self::Collection(..) => size_of::<Self>() + self.large().map_or(0, Large::bytes),
         }
     }

@@ -197,8 +197,8 @@ impl Handle {
         let shape = self.shape();
         let (bytes, is_collection) = match &content.value {
             Value::Copy(bytes) => (bytes.len(), false),
-            // Large collections are equal in shape, but not in size.
-            Value::Large(_) => return false,
+            // These are equal in shape, but not in size.
+            Value::Growing(_) | Value::Large(_) => return false,
             other => (other.len(), other.is_collection()),
         };
         (shape.value_bytes, shape.is_collection) == (bytes, is_collection)
@@ -245,14 +245,19 @@ impl Handle {
         }
     }
 
-    /// Has its string changed in place, unless others hold that. Returns whether it was.
-    pub(super) fn change_string(&mut self, change: impl FnOnce(&mut [u8])) -> bool {
-        if let Some(held) = self.held_mut() {
-            return if let Held::String(stored) = held { stored.change(change) } else { false };
+    /// Has its string changed in place, at a length of at least `bytes`, unless others hold the
+    /// string or it has no room. Returns whether it was.
+    pub(super) fn change_string(&mut self, bytes: usize, change: impl FnOnce(&mut [u8])) -> bool {
+        let shape = self.shape();
+        match self.held_mut() {
+            Some(Held::String(stored)) => stored.grow_and_change(bytes, change),
+            None if bytes <= shape.value_bytes => {
+                // SAFETY: it is not held.
+                change(unsafe { self.value_mut(shape) });
+                true
+            }
+            _ => false,
         }
-        // SAFETY: it is not held.
-        change(unsafe { self.value_mut(self.shape()) });
-        true
     }
 
     /// # Safety
@@ -299,7 +304,7 @@ impl Handle {
         prefetch_line(self.start().wrapping_add(128));
     }
 
-    /// Its value, if that is held by reference. A string must keep its length.
+    /// Its value, if that is held by reference. A string must keep its capacity.
     #[inline]
     pub(super) fn held_mut(&mut self) -> Option<&mut Held> {
         let (shape, at) = (self.shape(), self.start());

@@ -21,6 +21,7 @@
 //! and whoever reads key and value does not read their length.
 //!
 //! A value of [`HELD_BYTES_MIN`] or more lies elsewhere: in its place is a pointer to who holds it.
+//! So does a string that grows in place, whose length is then known to its holder alone.
 //!
 //! The last bit of the widest lengths says that the value is a collection. A large one is held.
 
@@ -34,7 +35,7 @@ const HASH_BYTES: usize = 2;
 /// nor who reads it has to copy it. Copying this much takes some 25 us.
 pub const HELD_BYTES_MIN: usize = 256 << 10;
 
-const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX < 1 << 27);
+const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX + 1 < 1 << 27);
 const _: () = assert!(META_BYTES_MAX == u8::MAX as usize);
 
 /// What the width says if there is metadata.

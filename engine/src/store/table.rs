@@ -9,6 +9,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use piccolo_schema::ids::Version;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
@@ -17,11 +18,16 @@ use super::directory::Directory;
 use super::held::Held;
 use super::part::{ENTRIES_MAX, Part, Vacant};
 use super::record::Patch;
-use super::shape::HELD_BYTES_MIN;
 use crate::long::Long;
 use expiry::Round;
 
 pub use walk::WALK_BITS;
+
+/// Bytes from which on a string that grows gets spare capacity; a shorter one is copied.
+const GROWING_BYTES_MIN: usize = 4 << 10;
+
+/// The spare capacity is this part of the length, so an appended byte is copied so many times.
+const SPARE_PART: usize = 8;
 
 /// The entries of one slot. Every `hash` passed in is that of the key passed with it: of the same
 /// [`KeyHasher`] that [`Self::walk`] and [`Self::sweep_expired`] get, which hash keys anew.
@@ -112,8 +118,8 @@ impl SlotTable {
         self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
     }
 
-    /// The value of the entry under `key`, if that holds it by reference: if it has
-    /// [`HELD_BYTES_MIN`] or more.
+    /// The value of the entry under `key`, if that holds it by reference: always if it has
+    /// [`HELD_BYTES_MIN`](super::HELD_BYTES_MIN) or more.
     pub fn held(&self, hash: u64, key: &[u8]) -> Option<&Long> {
         self.parts.part(hash).handle(hash, key)?.held()?.string()
     }
@@ -140,24 +146,26 @@ impl SlotTable {
     }
 
     /// Changes a part of a string, or of an empty one if the key holds nothing. The rest is copied
-    /// only if it grows, or a reply still holds it.
+    /// only if it outgrows its capacity, or a reply still holds it.
     pub fn patch(&mut self, hash: u64, patch: &Patch<'_>) {
         let Patch { key, offset, bytes, expires, version } = *patch;
         let part = offset..offset + bytes.len();
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
             && handle.entry().expires == expires
-            && part.end <= handle.entry().value.len()
-            && handle.change_string(|string| string[part.clone()].copy_from_slice(bytes))
+            && handle.change_string(part.end, |string| string[part.clone()].copy_from_slice(bytes))
         {
             return handle.restamp(expires, version);
         }
         let old = self.get(hash, key).map_or(&b""[..], |entry| entry.value);
-        let mut string = vec![0; old.len().max(part.end)];
+        let length = old.len().max(part.end);
+        let spare = (length / SPARE_PART).min(VALUE_BYTES_MAX.saturating_sub(length));
+        let mut string = vec![0; length + if length < GROWING_BYTES_MIN { 0 } else { spare }];
+        string.truncate(length);
         string[..old.len()].copy_from_slice(old);
         string[part].copy_from_slice(bytes);
-        let value = match string.len() {
-            ..HELD_BYTES_MIN => Value::Copy(&string),
-            _ => Value::Share(Bytes::from(string).into()),
+        let value = match length {
+            ..GROWING_BYTES_MIN => Value::Copy(&string),
+            _ => Value::Growing(Box::new(string.into())),
         };
         self.write(hash, key, Content { expires, version, meta: Meta::Keep, value });
     }
@@ -177,20 +185,19 @@ impl SlotTable {
         let (entry_bytes, expiring) = (&mut self.entry_bytes, &mut self.expiring);
         let there = self.parts.change(hash, |part| {
             let Ok(handle) = part.find(hash, key) else { return false };
-            let value = match handle.held().and_then(Held::string) {
-                Some(held) => Value::Share(held.clone()),
-                None => Value::Copy(handle.entry().value),
-            };
-            let content = Content { expires, version, meta: Meta::Keep, value };
-            if handle.fits(&content) {
+            if handle.entry().expires.is_some() == expires.is_some() {
                 handle.restamp(expires, version);
-            } else {
-                let new = handle.replacement(content);
-                *entry_bytes = *entry_bytes - handle.bytes() + new.bytes();
-                *expiring += usize::from(new.is_expiring());
-                *expiring -= usize::from(handle.is_expiring());
-                *handle = new;
+                return true;
             }
+            let value = match handle.held() {
+                Some(Held::String(stored)) => Value::Growing(Box::new(stored.clone())),
+                _ => Value::Copy(handle.entry().value),
+            };
+            let new = handle.replacement(Content { expires, version, meta: Meta::Keep, value });
+            *entry_bytes = *entry_bytes - handle.bytes() + new.bytes();
+            *expiring += usize::from(new.is_expiring());
+            *expiring -= usize::from(handle.is_expiring());
+            *handle = new;
             true
         });
         if there {

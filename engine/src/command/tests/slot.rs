@@ -9,12 +9,12 @@ use crate::resp::{Limits, Parsed, Parser, Reply, value};
 use crate::store::{KeyHasher, Tables};
 
 pub(super) struct Slot {
-    table: Tables,
+    pub(super) table: Tables,
     pub(super) now: UnixMillis,
     pub(super) version: Version,
     pub(super) changes: Changes,
     pub(super) cleared: Vec<Tables>,
-    value_bytes_max: usize,
+    pub(super) value_bytes_max: usize,
 }
 
 pub(super) fn slot() -> Slot {

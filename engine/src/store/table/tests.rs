@@ -263,7 +263,7 @@ impl Pair {
             };
             let expiry = if held.expires.is_some() { 8 } else { 0 };
             // A pointer to who holds it, and that.
-            let elsewhere = if value_bytes < 262_144 { 0 } else { 8 + 64 };
+            let elsewhere = if value_bytes < 262_144 { 0 } else { 8 + 72 };
             lengths + 2 + 8 + expiry + key.len() + value_bytes + elsewhere + meta_bytes
         });
         let (mut table, mut at) = (0, 0);
