@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::refusal::Refusal;
 use super::source::Source;
 use crate::store::collection::{Element, Kind};
 
@@ -43,13 +44,29 @@ impl<'a> Formula<'a> {
         Self { terms, aggregate: Aggregate::Sum }
     }
 
-    /// The members of the result, in any order.
-    pub(super) fn members(self, operator: Operator) -> Vec<Member<'a>> {
-        match operator {
-            Operator::Intersection => self.intersection().collect(),
-            Operator::Union => self.union(),
-            Operator::Difference => self.difference(),
+    /// The members of the result, in any order. More than `members_max` are refused, as soon as
+    /// that is known.
+    pub(super) fn members(
+        self,
+        operator: Operator,
+        members_max: usize,
+    ) -> Result<Vec<Member<'a>>, Refusal> {
+        let mut lengths = self.terms.iter().map(|term| term.source.len());
+        let least = match operator {
+            Operator::Intersection => None,
+            Operator::Union => lengths.max(),
+            Operator::Difference => lengths.next().map(|first| first.saturating_sub(lengths.sum())),
+        };
+        if least > Some(members_max) {
+            return Err(Refusal::TooHeavy);
         }
+        let enough = members_max.saturating_add(1);
+        let members: Vec<_> = match operator {
+            Operator::Intersection => self.intersection().take(enough).collect(),
+            Operator::Union => self.union(enough),
+            Operator::Difference => self.difference(),
+        };
+        if members.len() > members_max { Err(Refusal::TooHeavy) } else { Ok(members) }
     }
 
     /// Takes as long as the smallest source, or as far as it is read.
@@ -61,11 +78,15 @@ impl<'a> Formula<'a> {
         })
     }
 
-    fn union(self) -> Vec<Member<'a>> {
+    /// Stops at `enough` members.
+    fn union(self, enough: usize) -> Vec<Member<'a>> {
         let Self { terms, aggregate } = self.smallest_first();
         let mut all = BTreeMap::new();
         for (name, score) in terms.into_iter().flat_map(Term::members) {
             all.entry(name).and_modify(|old| *old = aggregate.join(*old, score)).or_insert(score);
+            if all.len() == enough {
+                break;
+            }
         }
         all.into_iter().collect()
     }

@@ -117,7 +117,8 @@ fn run(
     }
     let opened = |index| Ok((args.get(index), Parcel::open(args.get(index + 1))?));
     let brought = (2..name).step_by(2).map(opened).collect::<Result<_, Refusal>>()?;
-    combiners::run(Operands { args: args.starting_at(name), keyspace, brought, stores }, reply)
+    let room = (!stores).then_some(Load::MAX);
+    combiners::run(Operands { args: args.starting_at(name), keyspace, brought, room }, reply)
 }
 
 fn number(args: &Args<'_>, index: usize) -> Result<usize, Refusal> {
@@ -132,6 +133,8 @@ mod tests {
     use super::*;
     use crate::command::spec::Handler;
     use crate::resp::{Limits, Parser};
+    use crate::store::collection::Editor;
+    use crate::store::collection::steps::steps_of;
     use crate::store::{KeyHasher, Tables};
 
     fn told(tables: &mut Tables, handler: Handler, line: &str) -> String {
@@ -161,6 +164,47 @@ mod tests {
         for line in [&counts[..], &commands, &parcels].concat() {
             let said = told(&mut Tables::new(), store, &format!("store {line}"));
             assert_eq!(said, "-ERR malformed request\r\n", "{line}");
+        }
+    }
+
+    #[test]
+    fn a_result_that_cannot_travel_is_refused_before_it_is_built() {
+        let tables = &mut Tables::new();
+        let mut run_with_room = |line: &str| {
+            let (line, mut spans, mut out) = (format!("{line}\n").into_bytes(), Vec::new(), vec![]);
+            Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
+            let hasher = KeyHasher::new(ClusterId(7));
+            let keyspace = &mut Keyspace::new(tables, hasher, UnixMillis(1), Version::ZERO, None);
+            for (key, kind, first) in [(b"a", Kind::Set, 0), (b"z", Kind::SortedSet, 100)] {
+                let fill = |editor: &mut Editor<'_>| {
+                    for name in (first..first + 600).map(|number: u32| number.to_string()) {
+                        match kind {
+                            Kind::Set => _ = editor.add(name.as_bytes()),
+                            _ => _ = editor.set_score(name.as_bytes(), 1.0),
+                        }
+                    }
+                };
+                keyspace.replace(keyspace.key(key), kind, fill).unwrap();
+            }
+            let room = Some(Load { elements: 400, ..Load::MAX });
+            let operands = Operands { room, ..Operands::new(Args::new(&line, &spans), keyspace) };
+            steps_of(|| combiners::run(operands, &mut Reply::new(&mut out, false)))
+        };
+        for (line, steps_max) in [
+            ("zunionstore d 2 a z", 0),
+            ("sunionstore d a none", 0),
+            ("sdiffstore d a none", 0),
+            ("zrangestore d z 0 -1", 0),
+            ("sort a store d", 0),
+            ("sort a limit 0 300 get # get # store d", 0),
+            ("sinterstore d a a", 401),
+        ] {
+            let (outcome, steps) = run_with_room(line);
+            assert_eq!(outcome, Err(Refusal::TooHeavy), "{line}");
+            assert!(steps <= steps_max, "{line}: {steps} steps");
+        }
+        for line in ["zdiffstore d 2 a z", "zrangestore d z 0 399", "sort a limit 9 400 store d"] {
+            assert_eq!(run_with_room(line).0, Ok(()), "{line}");
         }
     }
 }

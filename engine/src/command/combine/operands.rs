@@ -20,14 +20,14 @@ pub(super) struct Operands<'a, 'k> {
     pub(super) keyspace: &'a mut Keyspace<'k>,
     /// The sources of other slots, by their keys.
     pub(super) brought: BTreeMap<&'a [u8], Parcel<'a>>,
-    /// Whether the destination lies in this slot.
-    pub(super) stores: bool,
+    /// What the result may be at most, if its destination lies in another slot.
+    pub(super) room: Option<Load>,
 }
 
 impl<'a, 'k> Operands<'a, 'k> {
     /// Of a command that has all its keys in this slot.
     pub(super) fn new(args: Args<'a>, keyspace: &'a mut Keyspace<'k>) -> Self {
-        Self { args, keyspace, brought: BTreeMap::new(), stores: true }
+        Self { args, keyspace, brought: BTreeMap::new(), room: None }
     }
 
     /// What the keys at these indices hold, if each has one of these `kinds` or nothing. The slot
@@ -60,6 +60,11 @@ impl<'a, 'k> Operands<'a, 'k> {
         Ok((self.peek(key, kinds)?, self.keyspace))
     }
 
+    /// Elements that a stored result may have: a command refuses more before it does the work.
+    pub(super) fn stored_max(&self) -> usize {
+        self.room.map_or(usize::MAX, |room| room.elements)
+    }
+
     fn peek(&self, key: Key<'_>, kinds: &[Kind]) -> Result<Collection<'_>, Unfit> {
         let found = self.keyspace.peek(key)?.unwrap_or(Collection::empty(kinds[0]));
         if kinds.contains(&found.kind()) { Ok(found) } else { Err(Unfit::WrongType) }
@@ -73,12 +78,11 @@ impl<'a, 'k> Operands<'a, 'k> {
         result: OwnedCollection,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        if self.stores {
+        if let Some(mut room) = self.room {
+            reply.bulk(&pack(result.read(), &mut room).ok_or(Refusal::TooHeavy)?);
+        } else {
             reply.integer(result.read().len() as i64);
             self.keyspace.store(self.keyspace.key(destination), result)?;
-        } else {
-            let mut room = Load::MAX;
-            reply.bulk(&pack(result.read(), &mut room).ok_or(Refusal::TooHeavy)?);
         }
         Ok(())
     }

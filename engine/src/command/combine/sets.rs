@@ -19,7 +19,7 @@ pub(super) fn tell(
     reply: &mut Reply<'_>,
 ) -> Outcome {
     let (sources, _) = operands.sources(1..operands.args.len(), &[Kind::Set])?;
-    let mut members = Formula::new(sources).members(operator);
+    let mut members = Formula::new(sources).members(operator, usize::MAX)?;
     if members.len() <= ORDERED_MAX {
         members.sort_by_cached_key(|(name, _)| number::parse_i64(name));
     }
@@ -32,9 +32,11 @@ pub(super) fn store(
     operands: &mut Operands<'_, '_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
+    let members_max = operands.stored_max();
     let (sources, keyspace) = operands.sources(2..operands.args.len(), &[Kind::Set])?;
+    let members = Formula::new(sources).members(operator, members_max)?;
     let (result, ()) = keyspace.build(Kind::Set, |editor| {
-        for (name, _) in Formula::new(sources).members(operator) {
+        for (name, _) in members {
             editor.add(name);
         }
     });

@@ -43,7 +43,11 @@ enum Weight<'a> {
 pub(super) fn sort(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
     let mut options = Options::parse(&operands.args)?;
     let slot = operands.keyspace.database().home(operands.args.get(1));
+    let stored_max = options.destination.map_or(usize::MAX, |_| operands.stored_max());
     let (source, _) = operands.own(1, &[Kind::List, Kind::Set, Kind::SortedSet])?;
+    if options.window(source.len()).len().saturating_mul(options.told().len()) > stored_max {
+        return Err(Refusal::TooHeavy);
+    }
     options.suit(source.kind(), reply.is_for_script());
     // Copied, since looking another key up may delete it, and so move this one.
     let copies = options.candidates(source);

@@ -29,7 +29,7 @@ pub(super) fn tell(
     let keys = keys(&args, 1)?;
     let options = args.iter().skip(keys.end);
     let (sources, _) = operands.sources(keys, ANY_SET)?;
-    let members = combined(operator, sources, options, Some(&mut form))?;
+    let members = combined(operator, sources, options, Some(&mut form), usize::MAX)?;
     let packed: Vec<_> =
         members.into_iter().map(|(name, score)| (name, score.to_be_bytes())).collect();
     Ok(form.write(packed.iter().map(|(name, value)| Element { name, value }), reply)?)
@@ -44,8 +44,10 @@ pub(super) fn store(
     let args = operands.args;
     let keys = keys(&args, 2)?;
     let options = args.iter().skip(keys.end);
+    let members_max = operands.stored_max();
     let (sources, keyspace) = operands.sources(keys, ANY_SET)?;
-    let result = built(combined(operator, sources, options, None)?.into_iter(), keyspace);
+    let members = combined(operator, sources, options, None, members_max)?;
+    let result = built(members.into_iter(), keyspace);
     operands.store(args.get(1), result, reply)
 }
 
@@ -62,8 +64,13 @@ pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> O
 /// `destination source start stop [options]`
 pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
     let selection = Selection::for_store(&operands.args)?;
+    let members_max = operands.stored_max();
     let (source, keyspace) = operands.own(2, &[Kind::SortedSet])?;
-    let range = source.range(selection.ranks(source));
+    let ranks = selection.ranks(source);
+    if ranks.len() > members_max {
+        return Err(Refusal::TooHeavy);
+    }
+    let range = source.range(ranks);
     let result = built(range.map(|element| (element.name, element.score())), keyspace);
     operands.store(operands.args.get(1), result, reply)
 }
@@ -83,6 +90,7 @@ fn combined<'a, 'w>(
     sources: Vec<Source<'a>>,
     mut options: impl ExactSizeIterator<Item = &'w [u8]>,
     mut form: Option<&mut Form>,
+    members_max: usize,
 ) -> Result<Vec<Member<'a>>, Refusal> {
     let (mut formula, joins) = (Formula::new(sources), operator != Operator::Difference);
     while let Some(option) = options.next() {
@@ -101,7 +109,7 @@ fn combined<'a, 'w>(
             return Err(SYNTAX);
         }
     }
-    let mut members = formula.members(operator);
+    let mut members = formula.members(operator, members_max)?;
     members.sort_unstable_by(|(one, its), (other, others)| {
         (its, one).partial_cmp(&(others, other)).unwrap_or(Ordering::Equal)
     });

@@ -15,6 +15,8 @@ mod page;
 mod sequence;
 mod small;
 #[cfg(test)]
+pub(crate) mod steps;
+#[cfg(test)]
 mod tests;
 mod view;
 

@@ -75,6 +75,8 @@ impl Sequence {
         begins_before: impl Fn(&Page) -> bool,
         is_before: impl Fn(Element<'_>) -> bool,
     ) -> (Spot, Option<Element<'_>>) {
+        #[cfg(test)]
+        super::steps::count();
         let Some((_, later)) = self.blocks.split_first() else { return Default::default() };
         let block = later.partition_point(|block| begins_before(&block.pages[0]));
         let pages = &self.blocks[block].pages;
@@ -131,6 +133,8 @@ impl Sequence {
 
     /// Puts an element at a spot, in place of the one there if it `replaces`.
     pub(super) fn put(&mut self, spot: Spot, replaces: bool, element: Element<'_>) {
+        #[cfg(test)]
+        super::steps::count();
         if self.blocks.is_empty() {
             self.blocks = vec![Block::default()];
             self.add_page(0, 0, Page::default());
@@ -175,6 +179,8 @@ impl Sequence {
 
     /// Takes out elements from a spot on, as far as its page goes. Returns how many.
     pub(super) fn cut(&mut self, spot: Spot, count_max: usize) -> usize {
+        #[cfg(test)]
+        super::steps::count();
         let block = &mut self.blocks[spot.block];
         let page = &mut block.pages[spot.page];
         let mut kept = Run(&page.packed[spot.offset..]);
