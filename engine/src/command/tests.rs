@@ -2,6 +2,7 @@
 
 mod growth;
 mod slot;
+mod stream_costs;
 
 use piccolo_schema::time::UnixMillis;
 use slot::{Slot, slot};

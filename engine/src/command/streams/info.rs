@@ -30,7 +30,7 @@ pub(super) fn groups(call: &mut Call<'_, '_, '_>) -> Outcome {
     for group in stream.groups() {
         report.reply.map(6);
         report.field("name").bulk(group.name);
-        report.field("consumers").count(stream.consumers(group.name).count());
+        report.field("consumers").count(stream.consumer_count(group.name));
         report.field("pending").count(stream.pending_count(group.name, None));
         report.progress(group);
     }

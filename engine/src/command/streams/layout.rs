@@ -136,6 +136,26 @@ impl<'a> Stream<'a> {
             .map(move |it| consumer(&it.name[prefix.len()..], it.value))
     }
 
+    pub(super) fn consumer_count(self, group: &[u8]) -> usize {
+        self.under(&Packer::name(CONSUMER, &[group]).0).len()
+    }
+
+    /// The consumers that have entries pending and how many, by name. Others cost nothing.
+    pub(super) fn pending_counts(self, group: &[u8]) -> Vec<(&'a [u8], usize)> {
+        let Packer(prefix) = Packer::name(PENDING_AT_CONSUMER, &[group]);
+        let (mut rest, mut counts) = (self.under(&prefix), Vec::new());
+        while let Some(Element { name, .. }) = self.0.range(rest.clone()).next() {
+            let owner = &name[..name.len().saturating_sub(size_of::<u128>())];
+            let end = self.end_of(owner).clamp(rest.start + 1, rest.end);
+            let consumer = owner.get(prefix.len() + size_of::<u16>()..).unwrap_or_default();
+            counts.push((consumer, end - rest.start));
+            rest.start = end;
+        }
+        // The stream has shorter names first.
+        counts.sort_unstable();
+        counts
+    }
+
     pub(super) fn pending(self, group: &[u8], id: Id) -> Option<Pending<'a>> {
         Some(pending(id, self.0.get(&Packer::pending(group, None).id(id).0)?))
     }
@@ -166,8 +186,12 @@ impl<'a> Stream<'a> {
 
     /// The indices of the names that begin so.
     fn under(self, prefix: &[u8]) -> Range<usize> {
-        let end = self.0.partition_point(|it| it.name < prefix || it.name.starts_with(prefix));
-        self.0.partition_point(|it| it.name < prefix)..end
+        self.0.partition_point(|it| it.name < prefix)..self.end_of(prefix)
+    }
+
+    /// The index behind the names that begin so.
+    fn end_of(self, prefix: &[u8]) -> usize {
+        self.0.partition_point(|it| it.name < prefix || it.name.starts_with(prefix))
     }
 
     /// The indices of the names that begin so and end in one of these ids.

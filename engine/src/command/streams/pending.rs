@@ -50,10 +50,8 @@ fn summary(Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>) -> Outcom
     };
     least.write(reply);
     greatest.write(reply);
-    let counts =
-        stream.consumers(group).map(|it| (it.name, stream.pending_count(group, Some(it.name))));
-    let counts = counts.filter(|(_, count)| *count > 0);
-    Room::to_read(reply).array(counts.clone().map(|(name, _)| name.len()), reply)?;
+    let counts = stream.pending_counts(group);
+    Room::to_read(reply).array(counts.iter().map(|(name, _)| name.len()), reply)?;
     for (name, count) in counts {
         reply.array(2);
         reply.bulk(name);
