@@ -31,6 +31,14 @@ pub(super) enum BadArgument {
     TooLong,
     #[error("ERR bit offset is not an integer or out of range")]
     BitOffset,
+    /// Bytes of a value at most.
+    #[error(
+        "ERR bit offset is not an integer or out of range: a string has at most {0} bytes here, so \
+         offsets must be below {bits} (2^29 at most; see --value-bytes-max). Split the bitmap over \
+         several keys",
+        bits = 8 * .0
+    )]
+    BitLimit(usize),
     #[error("ERR bit is not an integer or out of range")]
     Bit,
     #[error("ERR The bit argument must be 1 or 0.")]

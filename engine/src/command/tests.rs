@@ -388,6 +388,54 @@ fn a_version_is_expected_until_the_key_changes() {
     slot.all(&[(&expect, ":1"), (&absent, ":0"), ("EXPIRE k 100", ":1"), (&expect, ":0")]);
 }
 
+#[test]
+fn bits_behind_the_longest_value_read_as_zero_and_writing_one_names_the_limit() {
+    let mut slot = slot();
+    slot.all(&[
+        ("SETBIT k 799 1", ":0"),
+        ("GETBIT k 800", ":0"),
+        ("GETBIT k 4294967295", ":0"),
+        ("BITFIELD_RO k GET u8 799 GET i64 4294967295", "*2 :128 :0"),
+        ("GETBIT k 4294967296", "-ERR bit offset is not an integer or out of range"),
+    ]);
+    for line in ["SETBIT k 800 1", "BITFIELD k SET u1 0 1 INCRBY u8 793 1"] {
+        let reply = slot.run(line);
+        assert!(reply.contains("out of range") && reply.contains("below 800 (2^29"), "{reply}");
+    }
+    slot.all(&[("BITCOUNT k", ":1")]);
+}
+
+#[test]
+fn a_small_sorted_set_keeps_no_sign_of_a_zero() {
+    slot().all(&[
+        ("ZADD z -0 m", ":1"),
+        ("ZINCRBY z -0 n", "$2 -0"),
+        ("ZRANGE z 0 -1 WITHSCORES", "*4 $1 m $1 0 $1 n $1 0"),
+        ("ZUNIONSTORE u 1 z WEIGHTS -1", ":2"),
+        ("ZSCORE u m", "$1 0"),
+    ]);
+}
+
+#[test]
+fn a_hash_of_short_fields_keeps_their_order_up_to_512() {
+    let (mut slot, value) = (slot(), "v".repeat(64));
+    let fields: Vec<_> = (1000..1512).rev().map(|number| format!("$4 {number}")).collect();
+    for field in &fields {
+        slot.run(&format!("HSET h {} {value}", &field[3..]));
+    }
+    slot.all(&[
+        ("HKEYS h", &format!("*512 {}", fields.join(" "))),
+        ("TYPE h", "+hash"),
+        ("HDEL h 1511", ":1"),
+        ("HSET h 1500 v 1511 v", ":1"),
+        ("HKEYS h", &format!("*512 {} {}", fields[1..].join(" "), fields[0])),
+        ("OBJECT ENCODING h", "$8 listpack"),
+        ("HSET h more v", ":1"),
+        ("OBJECT ENCODING h", "$9 hashtable"),
+        ("HLEN h", ":513"),
+    ]);
+}
+
 /// Watches `k`, and returns the command that checks it.
 fn expectation(slot: &mut Slot) -> String {
     format!("EXPECT k {}", slot.run("VERSION k")[1..].parse::<i64>().unwrap().cast_unsigned())

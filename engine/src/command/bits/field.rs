@@ -5,6 +5,9 @@ use std::ops::Range;
 use crate::command::bad_argument::BadArgument;
 use crate::command::collections::arguments::natural;
 
+/// Offsets from this on are errors in Redis. Below it a read behind the string finds zeros.
+const OFFSET_END: usize = 1 << 32;
+
 /// Where such an integer lies, and how it is read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Field {
@@ -22,35 +25,30 @@ pub(super) enum Overflow {
 }
 
 impl Field {
-    /// A single bit of a string that may have so many bytes.
-    pub(super) fn bit(offset: &[u8], bytes_max: usize) -> Result<Self, BadArgument> {
-        Self::new(natural(offset), 1, false, bytes_max)
+    /// A single bit.
+    pub(super) fn bit(offset: &[u8]) -> Result<Self, BadArgument> {
+        Self::new(natural(offset), 1, false)
     }
 
     /// A type such as `i5` or `u8`, and an offset in bits or, behind `#`, in fields.
-    pub(super) fn parse(kind: &[u8], offset: &[u8], bytes_max: usize) -> Result<Self, BadArgument> {
+    pub(super) fn parse(kind: &[u8], offset: &[u8]) -> Result<Self, BadArgument> {
         let (is_signed, bits) = match kind.split_first().map(|(sign, bits)| (sign, natural(bits))) {
             Some((b'i', Some(bits @ 1..=64))) => (true, bits),
             Some((b'u', Some(bits @ 1..=63))) => (false, bits),
             _ => return Err(BadArgument::BitFieldType),
         };
         let (offset, unit) = offset.strip_prefix(b"#").map_or((offset, 1), |index| (index, bits));
-        Self::new(
-            natural(offset).and_then(|offset| offset.checked_mul(unit)),
-            bits,
-            is_signed,
-            bytes_max,
-        )
+        Self::new(natural(offset).and_then(|offset| offset.checked_mul(unit)), bits, is_signed)
     }
 
-    fn new(
-        offset: Option<usize>,
-        bits: usize,
-        is_signed: bool,
-        bytes_max: usize,
-    ) -> Result<Self, BadArgument> {
-        let offset = offset.filter(|offset| offset.saturating_add(bits) <= 8 * bytes_max);
+    fn new(offset: Option<usize>, bits: usize, is_signed: bool) -> Result<Self, BadArgument> {
+        let offset = offset.filter(|offset| *offset < OFFSET_END);
         Ok(Self { offset: offset.ok_or(BadArgument::BitOffset)?, bits, is_signed })
+    }
+
+    /// Itself, if it can be written in a string that may have so many bytes.
+    pub(super) fn writable(self, bytes_max: usize) -> Result<Self, BadArgument> {
+        if self.bytes().end > bytes_max { Err(BadArgument::BitLimit(bytes_max)) } else { Ok(self) }
     }
 
     /// The bytes that it touches.

@@ -58,13 +58,13 @@ fn parse(mut words: &[&[u8]], bytes_max: usize) -> Result<Vec<(Field, Step)>, Ba
                 rest
             }
             [word, kind, offset, rest @ ..] if is(word, "get") => {
-                steps.push((Field::parse(kind, offset, bytes_max)?, Step::Get));
+                steps.push((Field::parse(kind, offset)?, Step::Get));
                 rest
             }
             [word, kind, offset, number, rest @ ..] if is(word, "set") || is(word, "incrby") => {
                 let step = if is(word, "set") { Step::Set } else { Step::Add };
                 steps.push((
-                    Field::parse(kind, offset, bytes_max)?,
+                    Field::parse(kind, offset)?.writable(bytes_max)?,
                     step(integer(number)?, overflow),
                 ));
                 rest

@@ -32,14 +32,14 @@ pub(super) const ROWS: &[Command] = commands! {
 };
 
 fn getbit(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let field = Field::bit(call.args.get(2), call.keyspace.value_bytes_max())?;
+    let field = Field::bit(call.args.get(2))?;
     let bit = field.read(string_of(call)?);
     call.reply.integer(bit);
     Ok(())
 }
 
 fn setbit(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let field = Field::bit(call.args.get(2), call.keyspace.value_bytes_max())?;
+    let field = Field::bit(call.args.get(2))?.writable(call.keyspace.value_bytes_max())?;
     let Ok(bit @ (0 | 1)) = integer(call.args.get(3)) else { return Err(BadArgument::Bit) };
     let old = field.read(string_of(call)?);
     call.reply.integer(old);

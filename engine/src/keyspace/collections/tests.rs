@@ -102,14 +102,14 @@ fn the_bytes_of_a_table_follow_its_collections_and_come_back() {
     keyspace.put(keyspace.key(b"stays"), b"", None);
     let before = keyspace.slot_bytes();
     for kind in Kind::ALL {
-        for number in 0..400 {
+        for number in 0..1200 {
             let edit = if number % 20 == 19 { cut } else { add };
             keyspace.alter(key, kind, |editor| edit(editor, number)).unwrap();
             keyspace.set_expires(key, (number % 2 == 1).then_some(UnixMillis(9)));
             assert_eq!(keyspace.slot_bytes(), before + keyspace.entry_bytes(key).unwrap());
         }
         assert!(keyspace.collection(key, kind).unwrap().is_large());
-        keyspace.alter(key, kind, |editor| editor.cut(0..400)).unwrap();
+        keyspace.alter(key, kind, |editor| editor.cut(0..1200)).unwrap();
         assert_eq!((keyspace.len(), keyspace.slot_bytes()), (1, before));
     }
 }

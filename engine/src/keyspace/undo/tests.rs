@@ -45,6 +45,7 @@ const FILL: &str = "
         redis.call('xgroup', 'create', key('x'), 'g', 0)
         redis.call('xreadgroup', 'group', 'g', 'c', 'count', count - 1, 'streams', key('x'), '>')
     end
+    redis.call('hset', '{k}h2', 'long', ('x'):rep(65))
     redis.call('set', '{k}v1', 7, 'px', 3)
     redis.call('setrange', '{k}v2', 400, 'x')
     redis.call('setrange', '{k}v3', 2^18, 'x')";

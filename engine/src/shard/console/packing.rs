@@ -4,13 +4,13 @@
 
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 
-use crate::store::collection::PACKED_BYTES_MAX;
+use crate::store::collection::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 
 /// By their present and their former names.
 pub(super) const PACKING: [(&str, usize); 14] = [
-    ("hash-max-listpack-entries", PACKED_ELEMENTS_MAX),
+    ("hash-max-listpack-entries", PACKED_FIELDS_MAX),
     ("hash-max-listpack-value", PACKED_BYTES_MAX),
-    ("hash-max-ziplist-entries", PACKED_ELEMENTS_MAX),
+    ("hash-max-ziplist-entries", PACKED_FIELDS_MAX),
     ("hash-max-ziplist-value", PACKED_BYTES_MAX),
     ("list-compress-depth", 0),
     ("list-max-listpack-size", PACKED_ELEMENTS_MAX),

@@ -69,6 +69,8 @@ impl<'a> Editor<'a> {
     pub fn set_score(&mut self, member: &[u8], score: f64) -> Option<f64> {
         debug_assert!(!score.is_nan());
         let old = self.read().score(member);
+        // As in Redis, a small sorted set keeps no sign of a zero.
+        let score = if self.read().is_large() { score } else { score + 0.0 };
         if old != Some(score) {
             self.set(member, &PackedScore::from(score));
         }

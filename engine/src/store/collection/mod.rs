@@ -28,5 +28,6 @@ pub use kind::{Kind, Unfit};
 pub(super) use large::Large;
 pub(super) use owned::Form;
 pub use owned::OwnedCollection;
-pub(crate) use small::PACKED_BYTES_MAX;
+pub(super) use small::kind_of;
+pub(crate) use small::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 pub use view::Collection;

@@ -10,12 +10,25 @@ use super::element::{Element, Run};
 use super::kind::Kind;
 use super::operation::Operation;
 
-/// Bytes of a small collection at most: each change copies them.
+/// Bytes of a small collection at most, but for a hash: each change copies them.
 pub(crate) const PACKED_BYTES_MAX: usize = 4 << 10;
 
-const HEAD_BYTES: usize = 2;
+/// A hash stays small beyond both limits, up to so many fields, while it is given no field or value
+/// of more than so many bytes (source: redis).
+pub(crate) const PACKED_FIELDS_MAX: usize = 4 * PACKED_ELEMENTS_MAX;
+const FIELD_BYTES_MAX: usize = 64;
 
-const _: () = assert!(PACKED_ELEMENTS_MAX <= u8::MAX as usize);
+/// The kind in the lowest bits of a little-endian word, and the number of elements above it.
+const HEAD_BYTES: usize = 2;
+const KIND_BITS: u32 = 4;
+
+const _: () = assert!(PACKED_FIELDS_MAX < 1 << (u16::BITS - KIND_BITS));
+
+/// The kind in the first byte of what an entry holds of a collection, small or large.
+#[inline]
+pub(in crate::store) fn kind_of(first: u8) -> Option<Kind> {
+    Kind::of_number(first & ((1 << KIND_BITS) - 1))
+}
 
 pub(super) fn empty(kind: Kind) -> Vec<u8> {
     vec![kind as u8, 0]
@@ -24,8 +37,9 @@ pub(super) fn empty(kind: Kind) -> Vec<u8> {
 /// Its kind, the number of its elements, and these.
 #[inline]
 pub(super) fn read(packed: &[u8]) -> (Kind, usize, Run<'_>) {
-    let kind = Kind::of_number(packed[0]).expect("it was packed here");
-    (kind, usize::from(packed[1]), Run(&packed[HEAD_BYTES..]))
+    let kind = kind_of(packed[0]).expect("it was packed here");
+    let len = u16::from_le_bytes([packed[0], packed[1]]) >> KIND_BITS;
+    (kind, usize::from(len), Run(&packed[HEAD_BYTES..]))
 }
 
 /// Does an operation that reaches no further than the elements, unless the collection would not be
@@ -53,12 +67,15 @@ pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
     let start = HEAD_BYTES + offset;
     let gone = start..start + Run(&packed[start..]).bytes_of(count);
     let len = len - count + usize::from(new.is_some());
-    if len > PACKED_ELEMENTS_MAX
-        || packed.len() - gone.len() + new.map_or(0, Element::bytes) > PACKED_BYTES_MAX
-    {
+    let bytes = packed.len() - gone.len() + new.map_or(0, Element::bytes);
+    let is_short = |new: Element<'_>| new.name.len().max(new.value.len()) <= FIELD_BYTES_MAX;
+    let is_small = len <= PACKED_ELEMENTS_MAX && bytes <= PACKED_BYTES_MAX
+        || kind == Kind::Hash && len <= PACKED_FIELDS_MAX && new.is_none_or(is_short);
+    if !is_small {
         return false;
     }
-    packed[1] = len as u8;
+    let head = (len as u16) << KIND_BITS | kind as u16;
+    packed[..HEAD_BYTES].copy_from_slice(&head.to_le_bytes());
     packed.drain(gone);
     if let Some(new) = new {
         let start =

@@ -49,7 +49,9 @@ fn edit_named((what, name, number): Step, editor: &mut Editor<'_>, model: &mut V
         _ if what < 2 => return assert_eq!(editor.remove(&name), old.is_some()),
         Kind::SortedSet => {
             let (old, new) = (old.as_ref().map(score), SCORES[number % SCORES.len()]);
+            let is_large = editor.read().is_large();
             assert_eq!(editor.set_score(&name, new), old);
+            let new = if is_large { new } else { new + 0.0 };
             PackedScore::from(old.filter(|_| old == Some(new)).unwrap_or(new)).to_vec()
         }
         Kind::Hash | Kind::Stream => {
