@@ -19,7 +19,8 @@ use crate::slot_set::SlotSet;
 /// Slots asked at once at most.
 const WINDOW_SLOTS: u16 = 256;
 
-/// Slots that one SCAN looks at most: a call over an empty cluster must return, too.
+/// Slots that one SCAN with a filter looks at most, if there are more keys than slots: it might
+/// otherwise look at all keys and return none.
 const SCAN_SLOTS_MAX: u16 = 1024;
 
 /// Bytes of keys from which on a page of a SCAN takes in no further slot, whatever COUNT asks for:
@@ -127,7 +128,11 @@ impl Sweep {
 
     fn window(&self) -> u16 {
         match &self.kind {
-            SweepKind::Scan(scan) => (scan.count / scan.slot_keys.max(1)).min(63) as u16 + 1,
+            SweepKind::Scan(scan) => {
+                let expected = (scan.count / scan.slot_keys.max(1)).min(63) as u16 + 1;
+                // The longer a page takes to fill, the more slots are asked in one round trip.
+                expected.max(self.asked / 4).min(WINDOW_SLOTS)
+            }
             SweepKind::RandomKey { .. } => 32,
             _ => WINDOW_SLOTS,
         }
@@ -211,7 +216,8 @@ impl Sweep {
     /// Joins the answers of a window in the order of slots, up to the count wanted or to the bytes
     /// of a page; what lies behind that is asked again by the next call.
     fn join_window(&mut self) {
-        let SweepKind::Scan(Scan { count, .. }) = self.kind else { return };
+        let SweepKind::Scan(Scan { count, ref filter, slot_keys, .. }) = self.kind else { return };
+        let is_bounded = !filter.is_empty() && slot_keys > 0;
         for (number, answer) in std::mem::take(&mut self.answers) {
             let mut parts = value::array_items(&answer).into_iter().flatten();
             let next = parts.next().and_then(value::bulk).and_then(parse_u64);
@@ -229,7 +235,7 @@ impl Sweep {
                 break;
             }
         }
-        self.finished |= self.next_call.is_none() || self.asked >= SCAN_SLOTS_MAX;
+        self.finished |= self.next_call.is_none() || is_bounded && self.asked >= SCAN_SLOTS_MAX;
     }
 
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
@@ -311,6 +317,19 @@ mod tests {
                 }
             }
             assert!(found == keys && pages < 400, "{} keys in {pages} pages", found.len());
+        }
+    }
+
+    #[test]
+    fn one_call_scans_a_database_with_fewer_keys_than_its_count() {
+        let mut shard = leader(Now::default());
+        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), Door::Client);
+        for key in [b"a", b"b", b"c", b"d", b"e"] {
+            ask(&mut shard, client, &[b"SET", key, b"v"]);
+        }
+        for scan in [&[&b"SCAN"[..], b"0"][..], &[b"SCAN", b"0", b"MATCH", b"?"]] {
+            let reply = ask(&mut shard, client, scan);
+            assert!(reply.starts_with(b"*2\r\n$1\r\n0\r\n*5\r\n"), "{}", reply.escape_ascii());
         }
     }
 }
