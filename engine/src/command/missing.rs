@@ -3,15 +3,31 @@
 /// What is told of types of values that there are not.
 const OTHER_TYPE: &str = "Values are strings, hashes, lists, sets, sorted sets and streams here";
 
-/// The commands of Redis 7.0 that there are not, by the group that Redis has them in, and what a
-/// client that calls one is told beside.
+const SEE_LIST: &str = "See the commands that there are: COMMAND LIST";
+
+/// The commands of Redis 8.8 and Valkey 9.1 that there are not, by the group that these have them
+/// in, and what a client that calls one is told beside.
 pub(super) const MISSING: &[(&str, &str, &str)] = &[
+    (
+        "array",
+        "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+         armset arnext arop arring arscan arseek arset",
+        OTHER_TYPE,
+    ),
+    ("cluster", "clusterscan", "Use SCAN, which covers the whole cluster at the client port"),
     ("generic", "dump migrate restore", "See `piccolo import` and `piccolo backup`"),
     (
         "geo",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
          georadiusbymember_ro geosearch geosearchstore",
         OTHER_TYPE,
+    ),
+    ("hash", "hgetdel", "Use HMGET and HDEL inside MULTI"),
+    (
+        "hash, expiry of fields",
+        "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl \
+         hsetex httl",
+        "Fields do not expire here: use EXPIRE on the hash, or a key for each field",
     ),
     ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", OTHER_TYPE),
     (
@@ -32,27 +48,37 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
     ),
     (
         "server",
-        "acl debug failover lolwut module monitor psync replconf replicaof restore-asking role \
-         slaveof sync",
-        "See the commands that there are: COMMAND LIST",
+        "acl debug failover hotkeys lolwut module monitor psync replconf replicaof restore-asking \
+         role slaveof sync trimslots",
+        SEE_LIST,
     ),
+    ("server, logs", "commandlog", "Use SLOWLOG"),
     ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),
     (
         "sorted-set",
         "bzmpop bzpopmax bzpopmin",
         "No command waits here: ask again and again with ZPOPMIN or ZPOPMAX",
     ),
-    ("string", "lcs", "See the commands that there are: COMMAND LIST"),
+    ("stream", "xcfgset xidmprecord xnack", SEE_LIST),
+    ("stream, deleting", "xackdel xdelex", "Use XACK and XDEL, inside MULTI if both are needed"),
+    ("string", "digest lcs", SEE_LIST),
+    ("string, with expiry", "increx msetex", "Use INCRBY or MSET, and EXPIRE, inside MULTI"),
+    (
+        "vector set",
+        "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
+         vsetattr vsim",
+        OTHER_TYPE,
+    ),
 ];
 
-/// The commands of Redis 7.0 that there are not.
+/// The commands of Redis and Valkey that there are not.
 pub fn missing() -> impl Iterator<Item = &'static str> {
     MISSING.iter().flat_map(|(_, names, _)| names.split(' '))
 }
 
 /// What to tell a client that calls a command of Redis that there is not.
-pub(super) fn instead(name: &[u8]) -> &'static str {
+pub(super) fn instead(name: &[u8]) -> Option<&'static str> {
     let has = |names: &&str| names.split(' ').any(|one| name.eq_ignore_ascii_case(one.as_bytes()));
     let group = MISSING.iter().find(|(_, names, _)| has(names));
-    group.map_or("", |(_, _, instead)| instead)
+    group.map(|(_, _, instead)| *instead)
 }

@@ -165,7 +165,7 @@ pub fn page() -> String {
             }
         }
     }
-    text.push_str("\n## Not supported\n\nOf the commands of Redis 7.0, by its groups:\n\n");
+    text.push_str("\n## Not supported\n\nOf Redis 8.8 and Valkey 9.1, by their groups:\n\n");
     for (group, names, _) in MISSING {
         let names = names.to_uppercase().replace(' ', ", ");
         line(&mut text, format_args!("* {group}: {names}"));

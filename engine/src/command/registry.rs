@@ -118,14 +118,16 @@ fn cut(bytes: &[u8], bytes_max: usize) -> String {
 
 #[cold]
 fn unknown(args: &Args<'_>) -> Refuse {
+    let name = cut(args.get(0), ECHO_BYTES_MAX);
+    if let Some(hint) = missing::instead(args.get(0)) {
+        return Refuse::Unsupported { name, hint };
+    }
     let mut arguments = String::new();
     for argument in args.iter().skip(1) {
         let Some(room @ 1..) = ECHO_BYTES_MAX.checked_sub(arguments.len()) else { break };
         arguments.extend(["'", &cut(argument, room), "' "]);
     }
-    // Only a command that Redis has is told more of: the text is that of Redis otherwise.
-    arguments += missing::instead(args.get(0));
-    Refuse::Unknown { name: cut(args.get(0), ECHO_BYTES_MAX), arguments }
+    Refuse::Unknown { name, arguments }
 }
 
 /// Open addressing over the names of a table, made by the compiler.
@@ -254,8 +256,11 @@ mod tests {
         );
         assert_eq!(
             refusal(b"Fcall x\n"),
-            "ERR unknown command 'Fcall', with args beginning with: 'x' There are no functions \
-             here: see EVAL and SCRIPT LOAD"
+            "ERR unknown command 'Fcall'. There are no functions here: see EVAL and SCRIPT LOAD"
+        );
+        assert_eq!(
+            refusal(b"HGETDEL h FIELDS 1 f\n"),
+            "ERR unknown command 'HGETDEL'. Use HMGET and HDEL inside MULTI"
         );
         assert_eq!(refusal(b"GET\n"), "ERR wrong number of arguments for 'get' command");
         assert_eq!(refusal(b"set a\n"), "ERR wrong number of arguments for 'set' command");

@@ -347,8 +347,16 @@ pub enum Refuse {
     Unknown {
         /// At most 128 bytes of it.
         name: String,
-        /// Each in quotes and followed by a space, about 128 bytes in all; and what to do instead.
+        /// Each in quotes and followed by a space, about 128 bytes in all.
         arguments: String,
+    },
+    /// Redis or Valkey has a command of this name. It begins as the error of an unknown one does.
+    #[error("ERR unknown command '{name}'. {hint}")]
+    Unsupported {
+        /// As the client has spelled it.
+        name: String,
+        /// What to do instead.
+        hint: &'static str,
     },
     /// The container of this name has no such subcommand; at most 128 bytes of what was asked for.
     #[error("ERR unknown subcommand '{name}'. Try {container} HELP.")]

@@ -257,8 +257,8 @@ fn refused(refuse: &Refuse, name: &[u8]) -> String {
             "ERR Wrong number of args calling Redis command from script".into()
         }
         (Refuse::Key { .. }, _) => refuse.to_string(),
-        (_, "") => UNKNOWN.to_owned(),
-        (_, instead) => format!("{UNKNOWN}: '{}'. {instead}.", name.escape_ascii()),
+        (_, None) => UNKNOWN.to_owned(),
+        (_, Some(instead)) => format!("{UNKNOWN}: '{}'. {instead}.", name.escape_ascii()),
     }
 }
 
