@@ -1,5 +1,6 @@
 //! COMMAND: what the registry knows, told to clients.
 
+use super::key_flags::key_flags;
 use super::key_spec::{KeySpec, Movable};
 use super::registry::{all, find, find_full};
 use super::script::declared_keys;
@@ -80,12 +81,13 @@ type Search = (&'static str, Vec<(&'static str, i64)>);
 /// Where the keys are, in the form that Redis 7 began: for each run of them, how to find its
 /// beginning and how its end.
 fn key_specs(command: &Command, reply: &mut Reply<'_>) {
-    let runs = runs_of_keys(command);
+    let flags = key_flags(command);
+    let runs = runs_of_keys(command, flags.len());
     reply.set(runs.len());
-    for run in runs {
+    for (run, flags) in runs.into_iter().zip(flags.iter().cycle()) {
         reply.map(3);
         reply.bulk(b"flags");
-        statuses(std::iter::once(if command.is_write() { "RW" } else { "RO" }), reply);
+        statuses(flags.split(' '), reply);
         for (step, (kind, numbers)) in ["begin_search", "find_keys"].into_iter().zip(run) {
             reply.bulk(step.as_bytes());
             reply.map(2);
@@ -106,13 +108,23 @@ fn key_specs(command: &Command, reply: &mut Reply<'_>) {
     }
 }
 
-fn runs_of_keys(command: &Command) -> Vec<[Search; 2]> {
+/// `count` of them, if the command has keys: the first key is apart if it is used in another way.
+fn runs_of_keys(command: &Command, count: usize) -> Vec<[Search; 2]> {
     let index = |at: u8| ("index", vec![("index", at.into())]);
     let KeySpec { first, last, step, .. } = command.keys.without_movable();
-    // Counted from the first key, unless from the end.
-    let last = i64::from(last) - if last < 0 { 0 } else { i64::from(first) };
-    let range = ("range", vec![("lastkey", last), ("keystep", step.into()), ("limit", 0)]);
-    let fixed = (first > 0).then(|| [index(first), range]);
+    let range = |first: u8, last: i8| {
+        // Counted from the first key, unless from the end.
+        let last = i64::from(last) - if last < 0 { 0 } else { i64::from(first) };
+        [index(first), ("range", vec![("lastkey", last), ("keystep", step.into()), ("limit", 0)])]
+    };
+    let mut runs = match first {
+        0 => Vec::new(),
+        _ if count > 1 && first.cast_signed() != last => {
+            vec![range(first, first.cast_signed()), range(first + 1, last)]
+        }
+        _ => vec![range(first, last)],
+    };
+    let unknown = || [("unknown", Vec::new()), ("unknown", Vec::new())];
     let declared = matches!(command.place, Place::Script(_)).then_some(Movable::Count(2));
     let movable = command.keys.movable.or(declared).map(|movable| match movable {
         Movable::Count(at) => {
@@ -122,9 +134,14 @@ fn runs_of_keys(command: &Command) -> Vec<[Search; 2]> {
             ("keyword", vec![("startfrom", if command.is_write() { 4 } else { 1 })]),
             ("range", vec![("lastkey", -1), ("keystep", 1), ("limit", 2)]),
         ],
-        Movable::Store => [("unknown", Vec::new()), ("unknown", Vec::new())],
+        Movable::Store => unknown(),
     });
-    fixed.into_iter().chain(movable).collect()
+    runs.extend(movable);
+    if command.sorts() {
+        // The keys that the patterns of BY and GET name.
+        runs.resize_with(count, unknown);
+    }
+    runs
 }
 
 /// The categories that access control lists of Redis would put the command in.

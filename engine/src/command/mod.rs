@@ -20,6 +20,7 @@ mod deletions;
 mod expiry;
 mod failure;
 mod in_slot;
+mod key_flags;
 mod long_double;
 mod many;
 mod missing;

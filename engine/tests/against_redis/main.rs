@@ -329,8 +329,20 @@ fn command_info_is_that_of_redis() {
             // Redis 7.0 has clients cut MSETNX, which is atomic no more then; later ones do not.
             let fields = if command.name == "msetnx" { 7 } else { 8 };
             assert_eq!(details(&ours, fields), details(&theirs, fields), "{}", command.name);
+            assert_eq!(key_specs(&ours), key_specs(&theirs), "{}", command.name);
         }
     }
+}
+
+/// The fields of each key specification, but for its notes.
+fn key_specs(reply: &[u8]) -> Vec<Vec<String>> {
+    let items = |array| value::array_items(array).into_iter().flatten();
+    let specs = items(reply).filter_map(|info| items(info).nth(8)).flat_map(items);
+    let fields = |spec| {
+        let fields = items(spec).skip_while(|field| value::bulk(field) != Some(b"flags"));
+        fields.map(shown).collect()
+    };
+    specs.map(fields).collect()
 }
 
 fn details(reply: &[u8], count: usize) -> Vec<Vec<String>> {
