@@ -286,7 +286,7 @@ impl Clients {
         for id in self.requests.overdue(around.context.now.moment) {
             let Some(asking) = self.withdraw(around, id) else { continue };
             let error = if asking.to.is_some() && asking.write {
-                ClusterError::Unknown
+                ClusterError::Overdue
             } else {
                 ClusterError::NotServed(asking.head.slot)
             };

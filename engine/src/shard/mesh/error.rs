@@ -11,10 +11,17 @@ use crate::resp::Reply;
 pub(crate) enum ClusterError {
     /// The fate of a write cannot be told.
     #[error(
-        "UNKNOWN whether this write was executed cannot be told: the node that had it went away \
-         before it answered. Read the key before you repeat it."
+        "UNKNOWN whether this write was executed cannot be told: the leader of its slot changed, \
+         or the link to it broke, before it answered. Read the key before you repeat it."
     )]
     Unknown,
+    /// Nor can that of a write whose time is over.
+    #[error(
+        "UNKNOWN whether this write was executed cannot be told: no answer came in time \
+         (--leader-wait). The leader of its slot or a replica may be busy with a long command, or \
+         unreachable. Read the key before you repeat it."
+    )]
+    Overdue,
     /// A read got no answer.
     #[error("CLUSTERDOWN the node that was asked went away. Nothing was changed; try again.")]
     ReadLost,
@@ -66,6 +73,7 @@ impl ClusterError {
 
 #[cfg(test)]
 mod tests {
+    use super::ClusterError::{Dropped, Overdue, ReadLost, Unknown};
     use super::*;
     use crate::command::run::OUT_OF_MEMORY;
     use crate::measures::calls::CallResult;
@@ -76,8 +84,7 @@ mod tests {
             assert_eq!(CallResult::of(reply.as_bytes()), CallResult::Ok, "{reply}");
         }
         let unserved = ClusterError::NotServed(Slot::default());
-        for text in [ClusterError::Unknown, ClusterError::ReadLost, ClusterError::Dropped, unserved]
-        {
+        for text in [Unknown, Overdue, ReadLost, Dropped, unserved] {
             assert_eq!(CallResult::of(format!("-{text}").as_bytes()), CallResult::Unserved);
         }
         for text in [ClusterError::Busy.to_string().as_str(), OUT_OF_MEMORY, "ERR syntax error"] {

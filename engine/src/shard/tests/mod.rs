@@ -6,5 +6,6 @@ mod keyspace;
 mod memory;
 mod node;
 mod ordering;
+mod overdue;
 mod wal;
 mod watch;
