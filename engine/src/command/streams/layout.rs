@@ -271,9 +271,11 @@ impl Writer<'_, '_> {
     /// Returns how many entries it had pending.
     pub(super) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
         self.0.remove(&Packer::name(CONSUMER, &[group]).rest(name).0);
-        let pending = self.read().pending_among(group, Some(name), Id::ALL);
-        let ids: Vec<_> = pending.map(|pending| pending.id).collect();
-        ids.into_iter().filter(|id| self.remove_pending(group, *id)).count()
+        let own = self.read().under(&Packer::pending(group, Some(name)).0);
+        let ids: Vec<_> = self.0.read().range(own.clone()).map(id_of).collect();
+        self.0.cut(own);
+        self.0.remove_all(ids.iter().map(|id| Packer::pending(group, None).id(*id).0));
+        ids.len()
     }
 
     pub(super) fn set_pending(&mut self, group: &[u8], pending: Pending<'_>) {

@@ -1,7 +1,11 @@
 //! What commands on large streams cost, in [steps](crate::store::collection::steps).
 
+use piccolo_schema::ids::ClusterId;
+
 use super::slot::{Slot, slot};
+use crate::store::apply::apply;
 use crate::store::collection::steps::steps_of;
+use crate::store::{KeyHasher, Tables};
 
 /// The stream `s` with so many entries, and its group `g`.
 fn stream(entries: usize) -> Slot {
@@ -24,4 +28,30 @@ fn the_summary_of_xpending_passes_over_consumers_without_pending_entries() {
     let (reply, steps) = steps_of(|| slot.run("XPENDING s g"));
     assert_eq!(reply, "*4 :3 $3 1-0 $3 3-0 *2 *2 $4 busy $1 2 *2 $1 z $1 1");
     assert!(steps < 20, "{steps} steps");
+}
+
+/// Pages have four elements in these tests. Removing an element by its name takes two steps.
+#[test]
+fn neighbours_are_removed_page_by_page_at_leader_and_follower() {
+    let (mut leader, mut follower) = (stream(1000), Tables::new());
+    let hasher = KeyHasher::new(ClusterId(7));
+    for (consumer, count) in [("a", 400), ("b", 1), ("a", 1), ("b", 1), ("a", 99), ("c", 498)] {
+        leader.run(&format!("XREADGROUP GROUP g {consumer} COUNT {count} STREAMS s >"));
+    }
+    for (line, reply, elements) in [
+        ("XLEN s", ":1000", None),
+        ("XGROUP DELCONSUMER s g a", ":500", Some(1000)),
+        ("XPENDING s g", "*4 :500 $5 401-0 $6 1000-0 *2 *2 $1 b $1 2 *2 $1 c $3 498", None),
+        ("XTRIM s MAXLEN 10", ":990", Some(990)),
+        ("XGROUP DESTROY s g", ":1", Some(1000)),
+        ("XRANGE s - + COUNT 1", "*1 *2 $5 991-0 *2 $1 a $1 1", None),
+    ] {
+        let (said, led) = steps_of(|| leader.run(line));
+        let records = std::mem::take(&mut leader.changes).records.into();
+        let (applied, followed) = steps_of(|| apply(&mut follower, hasher, &records, &mut vec![]));
+        assert_eq!((&said[..], applied), (reply, Ok(())));
+        assert_eq!(follower.digest(&hasher), leader.table.digest(&hasher), "{line}");
+        let is_cheap = elements.is_none_or(|elements| led.max(followed) < elements / 2);
+        assert!(is_cheap, "{line}: {led} and {followed} steps");
+    }
 }

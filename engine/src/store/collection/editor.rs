@@ -110,19 +110,84 @@ impl<'a> Editor<'a> {
             }
             return;
         }
+        if kind == Kind::Stream {
+            return self.cut_stream(indices);
+        }
         // By their names: a copy may keep them in another order.
         let mut names = Vec::new();
         self.read().range(indices).for_each(|gone| Element::named(gone.name).write(&mut names));
         Run(&names).for_each(|gone| _ = self.remove(gone.name));
     }
 
+    /// Removes the elements of these names from a stream. Those that are neighbours there, and come
+    /// one after the other, are removed page by page.
+    pub fn remove_all(&mut self, names: impl Iterator<Item = impl AsRef<[u8]>>) {
+        debug_assert_eq!(self.read().kind(), Kind::Stream);
+        let mut names = names.peekable();
+        while let Some(name) = names.peek() {
+            let (stream, name) = (self.read(), name.as_ref());
+            let start = stream.partition_point(|element| element.name < name);
+            let is_next =
+                |it: &Element<'_>| names.next_if(|name| name.as_ref() == it.name).is_some();
+            match stream.range(start..stream.len()).take_while(is_next).count() {
+                0 => _ = names.next(),
+                count => self.cut(start..start + count),
+            }
+        }
+    }
+
+    /// Replicas are told the names, since one that is being sent has only a part of the stream.
+    fn cut_stream(&mut self, indices: Range<usize>) {
+        let stream = self.collection.read();
+        let count = indices.end.min(stream.len()).saturating_sub(indices.start);
+        if count == 0 {
+            return;
+        }
+        if let Some(to) = &mut self.operations {
+            for gone in stream.range(indices.clone()) {
+                if to.len() > CHANGE_BYTES_MAX {
+                    break;
+                }
+                Operation::Remove(gone.name).write(to);
+            }
+        }
+        self.has_changed = true;
+        self.apply(Operation::Cut { index: indices.start, count });
+    }
+
     /// Does what another editor has written down; `None` if that cannot be read to its end.
     pub(in crate::store) fn repeat(&mut self, operations: &[u8]) -> Option<()> {
         let (kind, mut rest) = (self.read().kind(), Run(operations));
         while !rest.0.is_empty() {
-            self.apply(Operation::read(kind, &mut rest)?);
+            let operation = Operation::read(kind, &mut rest)?;
+            self.apply(operation);
+            if let (Kind::Stream, Operation::Remove(name)) = (kind, operation) {
+                self.repeat_removals_behind(name, &mut rest);
+            }
         }
         Some(())
+    }
+
+    /// Takes the next operations as far as they remove the elements that followed `name` in a
+    /// stream, and does them page by page.
+    fn repeat_removals_behind(&mut self, name: &[u8], rest: &mut Run<'_>) {
+        let next = Operation::read(Kind::Stream, &mut rest.clone());
+        if !matches!(next, Some(Operation::Remove(next)) if next.first() == name.first()) {
+            return;
+        }
+        let is_removed_next = |element: &Element<'_>| {
+            let mut behind = rest.clone();
+            let operation = Operation::read(Kind::Stream, &mut behind);
+            let is_it = operation == Some(Operation::Remove(element.name));
+            if is_it {
+                *rest = behind;
+            }
+            is_it
+        };
+        let stream = self.read();
+        let index = stream.partition_point(|element| element.name < name);
+        let count = stream.range(index..stream.len()).take_while(is_removed_next).count();
+        self.apply(Operation::Cut { index, count });
     }
 
     /// Does what is a change only if it changes the number of elements. Returns whether it is.

@@ -54,7 +54,12 @@ impl Inverse {
             }),
             Operation::Cut { index, count } => {
                 for old in collection.range(index..index + count) {
-                    self.push(Operation::Insert(index, old.name));
+                    let is_list = self.kind == Kind::List;
+                    self.push(if is_list {
+                        Operation::Insert(index, old.name)
+                    } else {
+                        Operation::Set(old)
+                    });
                 }
             }
         }

@@ -144,15 +144,33 @@ impl Large {
             Operation::Replace(index, name) => {
                 elements.put(elements.spot(index), index < elements.len(), Element::named(name));
             }
-            Operation::Cut { index, mut count } => {
+            Operation::Cut { index, count } if self.kind == Kind::Stream => {
+                self.cut_sections(index, count);
+            }
+            Operation::Cut { index, count } => {
                 if index + count < elements.len() {
                     self.head += count as u64;
                 }
-                while count > 0 {
-                    count -= elements.cut(elements.spot(index), count);
-                }
+                elements.cut_range(index, count);
             }
         }
+    }
+
+    /// Takes elements out of a stream, and counts them in their sections.
+    fn cut_sections(&mut self, index: usize, mut count: usize) {
+        while count > 0 {
+            let first = self.elements.behind(self.elements.spot(index)).next();
+            let Some(section) = first.map(|first| section_of(first.name)) else { return };
+            let in_section = count.min(self.start_of(section + 1).0 - index);
+            self.elements.cut_range(index, in_section);
+            self.count_removed(section, in_section);
+            count -= in_section;
+        }
+    }
+
+    fn count_removed(&mut self, section: usize, count: usize) {
+        self.removed.resize(self.removed.len().max(section + 1), 0);
+        self.removed[section] += count as u64;
     }
 
     fn set(&mut self, name: &[u8], new: Option<Element<'_>>) {
@@ -170,9 +188,7 @@ impl Large {
             (true, None) => {
                 self.elements.cut(spot, 1);
                 if self.kind == Kind::Stream {
-                    let section = section_of(name);
-                    self.removed.resize(self.removed.len().max(section + 1), 0);
-                    self.removed[section] += 1;
+                    self.count_removed(section_of(name), 1);
                 }
             }
             (false, None) => {}

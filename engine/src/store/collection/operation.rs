@@ -23,7 +23,8 @@ pub(super) enum Operation<'a> {
     Insert(usize, &'a [u8]),
     /// A list has this string at this index, which may be that behind its last.
     Replace(usize, &'a [u8]),
-    /// A list has lost so many strings from an index on.
+    /// A list has lost so many strings from an index on. So has a stream elements, but replicas
+    /// are told each of those by its name.
     Cut { index: usize, count: usize },
 }
 

@@ -199,6 +199,13 @@ impl Sequence {
         count
     }
 
+    /// Takes out so many elements from an index on, which must be there.
+    pub(super) fn cut_range(&mut self, index: usize, mut count: usize) {
+        while count > 0 {
+            count -= self.cut(self.spot(index), count);
+        }
+    }
+
     fn join_pages(&mut self, block: usize, at: usize, parts: usize) {
         if let Some(first) =
             pair_with(&self.blocks[block].pages, at, |one, next| one.fits_with(next, parts))
