@@ -436,6 +436,14 @@ fn a_hash_of_short_fields_keeps_their_order_up_to_512() {
     ]);
 }
 
+#[test]
+fn the_members_of_a_set_of_up_to_512_integers_are_sorted() {
+    let (mut slot, numbers) = (slot(), || (1000..1512).map(|number| number.to_string()));
+    slot.run(&format!("SADD s {}", numbers().rev().collect::<Vec<_>>().join(" ")));
+    let sorted = numbers().collect::<Vec<_>>().join(" $4 ");
+    slot.all(&[("SMEMBERS s", &format!("*512 $4 {sorted}"))]);
+}
+
 /// Watches `k`, and returns the command that checks it.
 fn expectation(slot: &mut Slot) -> String {
     format!("EXPECT k {}", slot.run("VERSION k")[1..].parse::<i64>().unwrap().cast_unsigned())

@@ -1,6 +1,6 @@
 //! Sets: members without an order, each once.
 
-use super::alike::{all, has, len, remove};
+use super::alike::{has, len, remove};
 use super::call::{Call, Outcome, slot};
 use super::listing::Form;
 use super::random::{draw, spop};
@@ -8,7 +8,11 @@ use super::scan::scan;
 use crate::command::key_at;
 use crate::command::row::commands;
 use crate::command::spec::Command;
+use crate::resp::number::parse_i64;
 use crate::store::collection::Kind::Set;
+
+/// Redis tells a set of up to so many integers in their order, and applications rely on it.
+pub(in crate::command) const ORDERED_MAX: usize = 512;
 
 pub(in crate::command) const ROWS: &[Command] = commands! {
     "sadd" -3 [WRITE DENYOOM FAST] (1 1 1) Set "1.0.0" slot!(sadd),
@@ -21,7 +25,7 @@ pub(in crate::command) const ROWS: &[Command] = commands! {
         "Tell whether a set has a member";
     "smismember" -3 [READONLY FAST] (1 1 1) Set "6.2.0" slot!(smismember),
         "Tell which of several members a set has";
-    "smembers" 2 [READONLY] (1 1 1) Set "1.0.0" slot!(all, Set, Form::SET),
+    "smembers" 2 [READONLY] (1 1 1) Set "1.0.0" slot!(smembers),
         "Get all members of a set";
     "srandmember" -2 [READONLY] (1 1 1) Set "1.0.0" slot!(draw, Set),
         "Get members drawn by chance";
@@ -38,6 +42,17 @@ fn sadd(call: &mut Call<'_, '_, '_>) -> Outcome {
     let new = call.keyspace.alter(call.key, Set, |set| members.filter(|it| set.add(it)).count())?;
     call.reply.count(new);
     Ok(())
+}
+
+fn smembers(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let set = call.keyspace.collection(call.key, Set)?;
+    let are_integers = || set.iter().all(|member| parse_i64(member.name).is_some());
+    if !(set.is_large() && set.len() <= ORDERED_MAX && are_integers()) {
+        return Form::SET.write(set.iter(), call.reply);
+    }
+    let mut members: Vec<_> = set.iter().collect();
+    members.sort_by_cached_key(|member| parse_i64(member.name));
+    Form::SET.write(members.iter().copied(), call.reply)
 }
 
 fn smismember(call: &mut Call<'_, '_, '_>) -> Outcome {

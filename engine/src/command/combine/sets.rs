@@ -5,12 +5,10 @@ use super::counts::{limit, positive};
 use super::operands::Operands;
 use super::refusal::{Outcome, Refusal};
 use crate::command::collections::listing::Form;
+use crate::command::collections::sets::ORDERED_MAX;
 use crate::command::key_spec::counted;
 use crate::resp::{Reply, number};
 use crate::store::collection::{Element, Kind};
-
-/// Redis tells a set of up to so many integers in their order, and applications rely on it.
-const ORDERED_MAX: usize = 512;
 
 /// `key [key ...]`
 pub(super) fn tell(
