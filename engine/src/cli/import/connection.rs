@@ -174,7 +174,7 @@ fn passing(reply: &[u8]) -> Option<Trouble> {
     Some(Trouble::Passing(match code {
         "OOM" => words(reply) + " (it is full: raise --max-memory, or add nodes)",
         // Its own words advise against repeating the write, which is harmless here.
-        "UNKNOWN" => "one of its nodes went away".to_owned(),
+        "UNKNOWN" => "one of its nodes did not answer a write".to_owned(),
         _ => words(reply),
     }))
 }
