@@ -69,3 +69,18 @@ pub(super) fn random_u128() -> u128 {
     }
     u128::from_le_bytes(bytes).max(1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_scripts_passes_only_while_the_thread_runs() {
+        let (began, time) = (running_time(), Duration::from_millis(20));
+        let (_sender, receiver) = std::sync::mpsc::channel::<()>();
+        assert!(receiver.recv_timeout(5 * time).is_err());
+        assert!(running_time() < began + time);
+        while running_time() < began + time {}
+        assert!(read(ClockId::ThreadCPUTime) + CPU_READING_AGE_MAX >= began + time);
+    }
+}

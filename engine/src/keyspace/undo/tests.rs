@@ -42,6 +42,11 @@ const FILL: &str = "
             redis.call('zadd', key('z'), n, n)
             redis.call('xadd', key('x'), n, 'f', n)
         end
+        if size == 2 then
+            -- A hash of short fields could stay small.
+            redis.call('hset', key('h'), 'long', ('x'):rep(5000))
+            redis.call('hdel', key('h'), 'long')
+        end
         redis.call('xgroup', 'create', key('x'), 'g', 0)
         redis.call('xreadgroup', 'group', 'g', 'c', 'count', count - 1, 'streams', key('x'), '>')
     end
@@ -114,6 +119,10 @@ impl Group {
             cursor: Cursor::START,
         };
         group.execute(RequestKind::Command, &encode(["eval", FILL, "0"]));
+        for key in [b"{k}h2", b"{k}l2", b"{k}s2", b"{k}z2", b"{k}x2"] {
+            let collection = group.leader.open.collection(HASHER.hash(key), key);
+            assert!(collection.unwrap().unwrap().is_large());
+        }
         // Without a clock these are some 5000 steps.
         group.scripts.timer.time.max = Duration::from_millis(30);
         group
