@@ -79,6 +79,8 @@ pub struct Node {
     warnings: Warnings,
     /// When this node came into its cluster.
     entered: Option<Moment>,
+    /// It has founded a cluster of three or more, and does not know three members yet.
+    awaits_founders: bool,
     /// It has been ready since it started.
     was_ready: bool,
     /// Since when no member serves, though this node is in a cluster.
@@ -115,6 +117,7 @@ impl Node {
             majority: Majority::default(),
             warnings: Warnings::new(now),
             entered: None,
+            awaits_founders: false,
             was_ready: false,
             unserved_since: None,
             members: Arc::default(),
@@ -322,6 +325,7 @@ impl Node {
                 self.entered = Some(now);
                 self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
                 let founds = created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;
+                self.awaits_founders = founds && self.gossip.expect() >= 3;
                 let enter = Control::Enter { cluster, create: created };
                 let control = if founds { Control::Found(cluster) } else { enter };
                 self.actions.push_back(NodeAction::Control(control));

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::net::SocketAddr;
 
-use piccolo_schema::features::BRINGS_ENTRIES;
+use piccolo_schema::features::{BRINGS_ENTRIES, KEPT_DIRECTORY};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
@@ -37,7 +37,8 @@ impl Gossip {
     /// answers it enters by itself, and holds all others dead until it hears of them. Only a node
     /// that was alone counts as the creator then. To be called before anything else.
     pub fn resume(&mut self, roster: Roster, brings_entries: bool, now: Moment) {
-        let features = self.me().features | if brings_entries { BRINGS_ENTRIES } else { 0 };
+        let entries = if brings_entries { BRINGS_ENTRIES } else { 0 };
+        let features = self.me().features | KEPT_DIRECTORY | entries;
         self.table.put(Member { features, ..self.me().clone() });
         (self.expect, self.own_cluster) = (0, ClusterId::NONE);
         self.phase = Phase::Seeking { since: now };

@@ -38,6 +38,12 @@ pub const WATCHING: u64 = 1 << 9;
 /// It reads flat frames of gets or of their replies. Said between native clients and nodes alone.
 pub const FLAT_READS: u64 = 1 << 10;
 
+/// It knows placeholders among the voters of a slot, and votes as a successor.
+pub const RESERVED_VOTES: u64 = 1 << 11;
+
+/// It began this life in the directory of an earlier one, even if the log there was empty.
+pub const KEPT_DIRECTORY: u64 = 1 << 12;
+
 /// It answers `SHARD.KEYSPACE`, by which INFO counts the keys of the cluster.
 pub const KEY_COUNTS: u64 = 1 << 13;
 
@@ -49,4 +55,5 @@ pub const SPOKEN: u64 = DATABASES
     | SHORT_HEARTBEATS
     | SHORT_CURSORS
     | MAKES_ROOM
-    | ROLL_CALLS;
+    | ROLL_CALLS
+    | RESERVED_VOTES;

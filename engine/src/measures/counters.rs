@@ -152,7 +152,7 @@ pub struct Shared {
     pub slots_sole: Gauge,
     /// Replicas of slots held, led or not.
     pub replicas: Gauge,
-    /// Slots begun anew, empty, so far.
+    /// Slots that have lost acknowledged writes, or may have, so far.
     pub slots_lost: Gauge,
     /// Snapshots sent so far.
     pub snapshots: Gauge,

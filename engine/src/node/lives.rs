@@ -12,7 +12,8 @@ const SUPERSEDED_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct Lives {
     latest: BTreeMap<String, NodeId>,
-    superseded: VecDeque<NodeId>,
+    /// Each with the id that followed it.
+    superseded: VecDeque<(NodeId, NodeId)>,
     /// Ids that were live when this node heard of them, or later.
     seen_live: BTreeSet<NodeId>,
 }
@@ -28,11 +29,11 @@ impl Lives {
             self.seen_live.remove(&before);
             // An earlier life that was heard of late may have stood in between, until the one that
             // goes on outbid it.
-            self.superseded.retain(|gone| *gone != id);
+            self.superseded.retain(|(gone, _)| *gone != id);
             if self.superseded.len() >= SUPERSEDED_MAX {
                 self.superseded.pop_front();
             }
-            self.superseded.push_back(before);
+            self.superseded.push_back((before, id));
         }
     }
 
@@ -43,6 +44,11 @@ impl Lives {
 
     /// Ids that another life of their name has followed.
     pub(super) fn superseded(&self) -> impl Iterator<Item = NodeId> {
+        self.successions().map(|(gone, _)| gone)
+    }
+
+    /// Each superseded id, and the id that this node saw next under its name.
+    pub(super) fn successions(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
         self.superseded.iter().copied()
     }
 

@@ -38,6 +38,10 @@ impl Node {
             Some("most members are back, which counts once it has lasted 10 s".into())
         } else if !self.members.majority {
             Some("this node sees no majority of the members: see `piccolo members`".into())
+        } else if stranded > 0 && self.members.roll.calls != Calls::Never {
+            // All members are live, or `awaited` would name one: the roll call is about to end.
+            let slots = counted(stranded as usize, "slot waits", "slots wait");
+            Some(format!("{slots} until every member has said what it holds"))
         } else if stranded > 0 {
             let slots = counted(stranded as usize, "slot has", "slots have");
             Some(format!("{slots} lost the majority of copies: `piccolo status` says what to do"))

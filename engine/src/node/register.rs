@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use piccolo_gossip::{Gossip, Member, Roster};
+use piccolo_gossip::{Gossip, Member, Roster, State};
 use piccolo_schema::features;
 
+use super::lives::Lives;
 use crate::shard::{Calls, Roll};
 
 /// What a node keeps on disk.
@@ -61,10 +62,11 @@ impl Register {
     }
 
     /// Who has to say what it holds before a slot without a leader goes on.
-    pub(super) fn roll(&self, gossip: &Gossip) -> Roll {
+    pub(super) fn roll(&self, gossip: &Gossip, lives: &Lives) -> Roll {
         let all = || gossip.members().filter(|member| member.may_hold());
         let others = || all().filter(|member| member.id != gossip.me().id);
         let unaware = others().filter(|member| member.features & features::ROLL_CALLS == 0);
+        let wiped = gossip.members().filter(|member| is_wiped(member, lives));
         let calls = match (all().any(Member::has_disk), self.is_resuming) {
             (true, _) => Calls::Always,
             (false, true) => Calls::UntilRouted,
@@ -76,8 +78,20 @@ impl Register {
             unaware: unaware.map(|member| member.id).collect(),
             // Ids are random.
             digest: all().fold(0, |digest, member| digest ^ (member.id.0 >> 32) as u32),
+            wiped: wiped.map(|member| member.id).collect(),
         }
     }
+}
+
+/// Whether copies that a member held are gone without having been handed over.
+fn is_wiped(member: &Member, lives: &Lives) -> bool {
+    if member.state == State::Left {
+        let was_removed = member.said != State::Left;
+        return was_removed || member.has_stopped() && !member.has_disk();
+    }
+    let marks = features::KEPT_DIRECTORY | features::BRINGS_ENTRIES;
+    let has_kept = member.has_disk() && member.features & marks != 0;
+    !has_kept && lives.successions().any(|(_, next)| next == member.id)
 }
 
 fn names(roster: &Roster) -> BTreeSet<String> {

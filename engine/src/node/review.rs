@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use piccolo_gossip::{Member, Report, State};
+use piccolo_ring::group::placeholder_for;
 use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::time::Moment;
 
@@ -33,6 +34,8 @@ impl Node {
         {
             self.actions.push_back(NodeAction::Write(number, roster));
         }
+        self.awaits_founders &= self.gossip.members().count() < 3
+            && self.gossip.members().all(|member| member.state != State::Left);
         let mut members = self.view(now);
         self.heartbeats.set_peers(
             members.peers.iter().map(|peer| (peer.id, peer.address)),
@@ -147,7 +150,7 @@ impl Node {
             }
         }
         let seen = 2 * live > all || (2 * live == all && lowest_is_live == Some(true));
-        let roll = self.register.roll(&self.gossip);
+        let roll = self.register.roll(&self.gossip, &self.lives);
         if roll.calls != Calls::Never && self.absent().next().is_none() {
             // Nobody is left who could be on another side.
             self.majority.trust();
@@ -169,7 +172,22 @@ impl Node {
         let is_old =
             |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
         let old = self.gossip.members().filter(is_old).map(|member| member.id).collect();
-        Members { nodes, peers, gone, over, full, least_room, majority, features, old, bonds, roll }
+        let successors = self.lives.successions().map(|(id, next)| (placeholder_for(id), next));
+        Members {
+            nodes,
+            peers,
+            gone,
+            over,
+            full,
+            least_room,
+            majority,
+            features,
+            old,
+            bonds,
+            roll,
+            has_three: self.has_three(now),
+            successors: successors.collect(),
+        }
     }
 }
 

@@ -75,6 +75,18 @@ impl Node {
         seats
     }
 
+    /// Whether three members or more can hold slots. A dead member counts until it is removed,
+    /// since this node may be the one that is cut off.
+    pub(super) fn has_three(&self, now: Moment) -> bool {
+        let stays = |member: &&Member| match member.state {
+            State::Left => member.may_hold() || self.comes_back(member, now),
+            State::Dead => true,
+            _ => member.said != State::Leaving || member.returns,
+        };
+        let holders = self.gossip.members().filter(|member| member.weight > 0).filter(stays);
+        self.awaits_founders || holders.count() >= 3
+    }
+
     /// Whether a member serves, or did until a moment ago.
     fn serves(&self, member: &Member, now: Moment) -> bool {
         member.said == State::Alive

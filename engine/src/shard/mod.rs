@@ -185,11 +185,13 @@ impl Shard {
                 maintenance.members_changed(slots, &around.context, &before);
                 slots.eviction.relieve_others(&around.context, &slots.seats, &before);
                 around.peers.follow_members(&mut around.context);
+                slots.revise_safeguards(&around.context);
                 console.members_changed();
             }
             Control::Supported { by, epoch } => slots.epoch_changed(around, by, epoch),
             Control::Wish(wish) => {
                 around.context.wish = wish;
+                slots.revise_safeguards(&around.context);
                 maintenance.wish_changed(slots, around);
             }
             Control::PauseMoves(paused) => maintenance.moves.queue.paused = paused,

@@ -105,7 +105,7 @@ impl Shard {
         }
         self.clients.take_own_answers(&mut self.slots, &mut self.around);
         if !self.slots.marks.events.is_empty() {
-            self.maintenance.take_events(&mut self.slots, &self.around);
+            self.maintenance.take_events(&mut self.slots, &mut self.around);
         }
     }
 

@@ -5,7 +5,7 @@ use piccolo_schema::slot_message::{Body, ChangeKind, Config};
 use piccolo_schema::time::Moment;
 
 use super::progress::{Progress, Stage};
-use super::{Effect, Group, Lane, Role};
+use super::{Effect, Group, Lane, Role, is_placeholder};
 
 impl Group {
     /// Whether the latest config is known to be committed.
@@ -29,7 +29,7 @@ impl Group {
                 reign.before = Some(self.config.clone());
             }
             for node in config.voters.iter().chain(&config.learners) {
-                if *node != self.me && reign.find(*node).is_none() {
+                if *node != self.me && !is_placeholder(*node) && reign.find(*node).is_none() {
                     let (stage, admitted) = (Stage::Lacks, config.version);
                     let lacks = Progress { stage, admitted, ..Progress::asked(*node) };
                     reign.followers.push(lacks);
@@ -39,6 +39,7 @@ impl Group {
         self.alone = false;
         self.leased = Moment(0);
         self.advance_config(config.clone(), self.next_version());
+        self.abandon_unreplicated(out);
         self.append_change(ChangeKind::Config(config), None, out);
     }
 
@@ -49,7 +50,7 @@ impl Group {
             return;
         }
         let Role::Leader(reign) = &mut self.role else { return };
-        let mut gone = Vec::new();
+        let mut gone: Vec<NodeId> = reign.uninformed.take().into_iter().collect();
         reign.followers.retain(|progress| {
             let stays = self.config.has(progress.node);
             if !stays {

@@ -45,6 +45,9 @@ pub enum Effect {
     /// This replica led and does not any more, and a newer reign stands: what waits for a commit
     /// will never know its fate.
     Deposed,
+    /// This leader has become the only voter and [may not](super::Safeguards) acknowledge writes
+    /// alone: the outcome of what waits for a commit is unknown.
+    Abandon,
     /// A higher era stands, or the replica was given up: drop the entries, they are void.
     Void,
     /// This replica is over: drop entries and group.

@@ -4,7 +4,7 @@ use piccolo_schema::ids::{NodeId, Term, Version};
 use piccolo_schema::slot_message::Body;
 
 use super::support::Acknowledged;
-use super::{Effect, Group, Lane, Role, Support};
+use super::{Effect, Group, Lane, Role, Support, is_placeholder};
 
 #[cfg(test)]
 mod tests;
@@ -73,7 +73,7 @@ impl Group {
         self.drop_aside(out);
         self.role = Role::Candidate(Box::new(Candidacy { pre, votes, given_up }));
         let asked = self.config.voters.iter().copied().filter(|voter| *voter != self.me);
-        for voter in asked.collect::<Vec<_>>() {
+        for voter in asked.filter(|voter| !is_placeholder(*voter)).collect::<Vec<_>>() {
             let body = Body::Canvass { pre, last: self.last, given_up: given_up.1 };
             self.send(voter, Lane::Ordinary, body, out);
         }
@@ -130,7 +130,8 @@ impl Group {
         };
         let free = pre || !self.voted.is_some() || self.voted == from;
         // One that holds nothing yet may be the second life of a voter that held more.
-        if !free || self.last == Version::ZERO || last < self.last {
+        let may_have_forgotten = self.last == Version::ZERO && !self.never_held;
+        if !free || may_have_forgotten || last < self.last {
             return self.answer(from, support, out);
         }
         if !self.is_for_vote(from, given_up, lapsed) {

@@ -3,6 +3,7 @@
 use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Changes, Config};
 
+use super::placeholder::Reservation;
 use super::support::Acknowledged;
 use super::{Effect, Group, Lane, Role};
 
@@ -109,7 +110,8 @@ impl Group {
             self.committed = committed.min(last);
             self.config_at = last;
             self.config = config;
-            self.void = false;
+            self.reservation = Reservation::Replicated;
+            (self.void, self.never_held) = (false, false);
             self.follower_backlog = None;
             out.push(Effect::InstallAside);
         } else {

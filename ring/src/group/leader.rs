@@ -25,6 +25,8 @@ pub(super) struct Reign {
     pub(super) transfer: Option<Transfer>,
     /// The last config that was committed before this leader made another.
     pub(super) before: Option<Config>,
+    /// The voter that a placeholder replaces, while it is sent nothing.
+    pub(super) uninformed: Option<NodeId>,
 }
 
 impl Reign {
@@ -41,6 +43,7 @@ impl Reign {
             backlog: Backlog::default(),
             transfer: None,
             before: None,
+            uninformed: None,
         }
     }
 
@@ -126,7 +129,8 @@ impl Group {
                 return self.last;
             }
             let progress = reign.followers.iter().find(|progress| progress.node == *voter);
-            progress.map_or(Version::ZERO, |progress| progress.acked)
+            let replaced = || self.held_by_replaced(*voter, &reign.followers);
+            progress.map_or_else(replaced, |progress| progress.acked)
         };
         let majority = nth_highest(self.config.majority(), &self.config.voters.iter().map(held));
         if majority.term == self.term && majority > self.committed {

@@ -22,9 +22,11 @@ mod follower;
 mod leader;
 mod lease;
 mod monotonic;
+mod placeholder;
 mod progress;
 mod receive;
 mod release;
+mod safeguards;
 mod snapshot;
 mod step;
 mod support;
@@ -35,7 +37,9 @@ mod tests;
 
 pub use cursor::Cursor;
 pub use effect::{Effect, Lane};
+pub use placeholder::{is_placeholder, placeholder_for};
 pub use progress::Stage;
+pub use safeguards::Safeguards;
 pub use step::{Presence, Step};
 pub use support::Support;
 #[cfg(test)]
@@ -47,6 +51,7 @@ use leader::Reign;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
 use piccolo_schema::time::Moment;
+use placeholder::Reservation;
 use support::Acknowledged;
 use transfer::Resigned;
 
@@ -92,6 +97,10 @@ pub struct Group {
     void: bool,
     /// Of a large slot, while this replica does not lead. A leader's backlog is in its `Reign`.
     follower_backlog: Option<Box<Backlog>>,
+    /// No replica on this node has ever held the slot: this one may vote while it is empty.
+    never_held: bool,
+    reservation: Reservation,
+    safeguards: Safeguards,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -146,6 +155,9 @@ impl Group {
             leased: Moment(0),
             void: false,
             follower_backlog: None,
+            never_held: false,
+            reservation: Reservation::Replicated,
+            safeguards: Safeguards::default(),
         }
     }
 
@@ -328,6 +340,8 @@ impl Group {
         self.config = Config { version, voters: vec![self.me], learners: Vec::new() };
         self.config_at = Version::ZERO;
         self.void = false;
+        self.reservation = Reservation::Replicated;
+        self.abandon_unreplicated(out);
         self.reign(NodeId::NONE, out);
     }
 
@@ -339,12 +353,15 @@ impl Group {
         self.acknowledged = None;
         self.resigned = None;
         self.leased = Moment(0);
-        let others = self.config.voters.iter().chain(&self.config.learners);
-        let others: Vec<NodeId> = others.copied().filter(|node| *node != self.me).collect();
+        let others: Vec<NodeId> = self.others().collect();
         let reign = Reign::new(&others, stood_for, self.last);
         self.role = Role::Leader(Box::new(Reign { backlog: self.promote_backlog(), ..reign }));
         out.push(Effect::Leads);
-        self.append_change(ChangeKind::Empty, None, out);
+        if self.reservation == Reservation::Passed {
+            self.repeat_config(out);
+        } else {
+            self.append_change(ChangeKind::Empty, None, out);
+        }
         for node in others {
             if node != stood_for {
                 self.ask(node, out);

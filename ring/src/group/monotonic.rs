@@ -12,6 +12,7 @@ use piccolo_schema::ids::{Era, NodeId, Term, Version};
 use piccolo_schema::slot_message::Config;
 
 use super::Group;
+use super::placeholder::Reservation;
 
 #[cfg(test)]
 mod tests;
@@ -26,7 +27,8 @@ impl Group {
     /// Blanks the replica for a higher era, whose term may be lower.
     pub(super) fn advance_era(&mut self, era: Era, term: Term) {
         assert!(era > self.era, "the era does not increase");
-        *self = Self::blank(self.me, self.slot, era, term);
+        let Self { never_held, safeguards, .. } = *self;
+        *self = Self { never_held, safeguards, ..Self::blank(self.me, self.slot, era, term) };
     }
 
     /// Versions strictly increase, and none belongs to a term that the replica has not reached.
@@ -70,6 +72,7 @@ impl Group {
         assert!(at > self.config_at, "the config goes backwards");
         self.config_at = at;
         self.config = config;
+        self.reservation = Reservation::Replicated;
     }
 
     /// A leader adds or removes at most one voter per config, so that majorities of consecutive

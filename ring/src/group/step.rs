@@ -4,7 +4,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::slot_message::Config;
 
 use super::progress::{Progress, Stage};
-use super::{Effect, Group, Role};
+use super::{Effect, Group, Role, is_placeholder};
 
 /// One step of a move.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,6 +21,13 @@ pub enum Step {
     Promote(NodeId),
     /// Let this one go.
     Remove(NodeId),
+    /// Replace a third voter by its [placeholder](super::placeholder_for).
+    Reserve {
+        /// The voter.
+        node: NodeId,
+        /// The remaining follower is away, so `node` has to acknowledge its own replacement.
+        informs: bool,
+    },
     /// Give this voter the lead.
     Transfer(NodeId),
 }
@@ -79,7 +86,9 @@ impl Group {
             let left = voters.iter().filter(|node| **node != gone);
             left.filter(stays).count() > (voters.len() - 1) / 2
         };
-        if let Some(&spare) = spare.filter(|node| voters.len() > desired.len() && stands(**node)) {
+        let keeps_three = self.safeguards.reserves_votes && (voters.len(), desired.len()) == (3, 2);
+        let has_spare = voters.len() > desired.len() && !keeps_three;
+        if let Some(&spare) = spare.filter(|node| has_spare && stands(**node)) {
             return Some(Step::Remove(spare));
         }
         let absent = |node: &&NodeId| !self.config.has(**node) && is(**node, Presence::Here);
@@ -93,8 +102,36 @@ impl Group {
         if let Some(node) = self.others().find(behind) {
             return Some(Step::Resync(node));
         }
-        let leaver = voters.iter().find(|node| extra(node) && is(**node, Presence::Leaving));
-        leaver.map(|leaver| Step::Remove(*leaver))
+        if keeps_three {
+            return self.next_reservation(desired, presence);
+        }
+        let leaver = *voters.iter().find(|node| extra(node) && is(**node, Presence::Leaving))?;
+        // Beside a placeholder the voters that stay could commit nothing without the leaver.
+        let all_answer = || !self.others().any(|node| is(node, Presence::Away));
+        match self.placeholder() {
+            Some(placeholder) => all_answer().then_some(Step::Remove(placeholder)),
+            None => Some(Step::Remove(leaver)),
+        }
+    }
+
+    /// Of three voters only two are `desired`: the step that reserves the vote of the third.
+    fn next_reservation(
+        &self,
+        desired: &[NodeId],
+        presence: &dyn Fn(NodeId) -> Presence,
+    ) -> Option<Step> {
+        if !desired.contains(&self.me) || !desired.iter().all(|node| self.config.has_voter(*node)) {
+            return None;
+        }
+        let node = self.others().find(|node| !desired.contains(node))?;
+        let follower = *desired.iter().find(|node| **node != self.me)?;
+        let informs = presence(follower) == Presence::Away;
+        match presence(node) {
+            // It is a successor that has no place on the ring yet.
+            Presence::Here => None,
+            Presence::Away if informs => None,
+            Presence::Away | Presence::Leaving => Some(Step::Reserve { node, informs }),
+        }
     }
 
     /// Whom to give the lead now: the first of those desired, or any of them from one that is not.
@@ -132,9 +169,9 @@ impl Group {
     }
 
     /// Everybody who holds the slot beside this replica, or is to.
-    fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(super) fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
         let all = self.config.voters.iter().chain(&self.config.learners);
-        all.copied().filter(|node| *node != self.me)
+        all.copied().filter(|node| *node != self.me && !is_placeholder(*node))
     }
 
     /// Whether a follower has everything of this term up to now, or nearly.
@@ -168,6 +205,7 @@ impl Group {
         match step {
             Step::Settled | Step::Wait | Step::Resync(_) => return,
             Step::Transfer(to) => return self.begin_transfer(to, out),
+            Step::Reserve { node, informs } => return self.reserve_vote(node, informs, out),
             Step::Learn(node) => learners.push(node),
             Step::Promote(node) => {
                 learners = without(&learners, node);
@@ -190,12 +228,13 @@ impl Group {
     /// the config before has one in common with every majority of either. And of two voters each is
     /// part of every majority, so that nobody can lead or decide without this one, whatever the
     /// other believes: that one follows on as a learner, and gets its vote back when it is up to
-    /// date.
+    /// date. Whether the leader acknowledges writes meanwhile is up to [`Self::takes_writes`].
     pub fn go_on_without(
         &mut self,
         is_silent: &dyn Fn(NodeId) -> bool,
         out: &mut Vec<Effect>,
     ) -> bool {
+        self.inform_replaced(is_silent, out);
         let Role::Leader(reign) = &self.role else { return false };
         let lost = |voters: &[NodeId]| {
             let heard = |node: &&NodeId| **node == self.me || !is_silent(**node);

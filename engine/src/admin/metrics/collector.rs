@@ -193,8 +193,7 @@ impl NodeCollector {
         .is(self.sum(|shared| &shared.slots_missing));
         to.gauge("piccolo_slots_unrouted", "Slots of which this node knows no leader.")
             .is(self.sum(|shared| &shared.slots_unrouted));
-        let help =
-            "Slots begun anew here, empty, since their only copy was on nodes that are gone.";
+        let help = "Slots that lost acknowledged writes, or may have: see DATA LOST in the log.";
         to.counter("piccolo_slots_lost_total", help).is(self.sum(|shared| &shared.slots_lost));
         let help = "Copies of slots held, led here or elsewhere.";
         to.gauge("piccolo_slots_held", help).is(self.sum(|shared| &shared.replicas));

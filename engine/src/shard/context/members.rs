@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use piccolo_gossip::State;
+use piccolo_ring::group::is_placeholder;
 use piccolo_ring::placement::Placement;
 use piccolo_schema::features::{COLLECTIONS, DATABASES, SCRIPT_TEXTS};
 use piccolo_schema::ids::NodeId;
@@ -71,6 +72,10 @@ pub struct Members {
     pub bonds: Bonds,
     /// Who has to say what it holds before a slot without a leader goes on.
     pub roll: Roll,
+    /// Whether three members or more can hold slots, counting those that are down for now.
+    pub has_three: bool,
+    /// For the placeholder of each superseded id, the life that this node saw follow it.
+    pub successors: BTreeMap<NodeId, NodeId>,
 }
 
 /// All members that may hold a copy of a slot, be they live or not.
@@ -84,6 +89,8 @@ pub struct Roll {
     pub unaware: Vec<NodeId>,
     /// Equal at two nodes that know the same lives of the same members.
     pub digest: u32,
+    /// Members whose earlier copies are gone: they were removed, or restarted without their data.
+    pub wiped: Vec<NodeId>,
 }
 
 /// For which slots without a leader a node calls the roll.
@@ -118,6 +125,11 @@ impl Members {
     /// Whether a member is moving everything away.
     pub(crate) fn is_leaving(&self, node: NodeId) -> bool {
         self.nodes.iter().any(|view| view.id == node && view.state == State::Leaving)
+    }
+
+    /// The node that has the vote of `voter`: nobody for a placeholder without a successor.
+    pub(crate) fn holder_of(&self, voter: NodeId) -> Option<NodeId> {
+        if is_placeholder(voter) { self.successors.get(&voter).copied() } else { Some(voter) }
     }
 
     /// The member of this id, unless it has left.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use piccolo_gossip::State;
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
@@ -13,6 +14,7 @@ use piccolo_schema::time::Moment;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
+use crate::shard::slots::successor::needs_successor;
 
 /// How much later than the one before it each voter stands. Many times what an election takes.
 const RANK: Duration = Duration::from_millis(150);
@@ -64,6 +66,7 @@ impl Elections {
                 let pause =
                     (PATIENCE + jitter(&around.context, slot)) * (1 << tries.min(DOUBLINGS_MAX));
                 self.due.insert(slot, (now + pause, tries + 1));
+                slots.pass_vote(around, place);
                 slots.with_group(around, place, |group, support, out| group.stand(support, out));
             }
         }
@@ -80,6 +83,9 @@ impl Elections {
         let slot = slots.slot_at(place);
         let Some(group) = &slots.seats[place].group else { return };
         if group.is_leader() {
+            if needs_successor(around, group) {
+                slots.marks.unsettled.insert(slot);
+            }
             let (alone, votes) = (group.is_alone(), group.config().has_voter(node));
             slots.with_group(around, place, |group, _, _| group.break_off(node));
             if !alone && votes {
@@ -122,16 +128,33 @@ impl Elections {
 
 /// Lets a leader whose voters are silent go on without them, if it may.
 pub(super) fn go_on_without_the_silent(slots: &mut Slots, around: &mut Around, place: usize) {
+    if slots.seats[place].group.as_ref().is_some_and(|group| needs_successor(around, group)) {
+        slots.pass_vote(around, place);
+    }
+    let newcomers = voters_before_first_heartbeat(slots, around, place);
     let supporters = std::mem::take(&mut around.peers.silence.supporters);
     let mut gone_on = false;
     slots.with_group(around, place, |group, _, out| {
-        gone_on = group.go_on_without(&|node| !supporters.contains(&node), out);
+        let is_silent = |node| !supporters.contains(&node) && !newcomers.contains(&node);
+        gone_on = group.go_on_without(&is_silent, out);
     });
     around.peers.silence.supporters = supporters;
     if gone_on {
         // Whoever lost its vote gets it again, however soon it is heard of.
         slots.marks.wishes.insert(slots.slot_at(place));
     }
+}
+
+/// Voters that answer but do not support this node yet. Where two voters are required, to take the
+/// vote of one of them back would fail the writes in flight.
+fn voters_before_first_heartbeat(slots: &Slots, around: &Around, place: usize) -> Vec<NodeId> {
+    let group = slots.seats[place].group.as_ref().filter(|_| slots.needs_two_voters());
+    let is_new = |node: &NodeId| {
+        !around.peers.silence.supporters.contains(node)
+            && around.peers.reaches(*node)
+            && around.context.members.node(*node).is_some_and(|it| it.state < State::Suspect)
+    };
+    group.iter().flat_map(|group| &group.config().voters).copied().filter(is_new).collect()
 }
 
 /// Whether a replica here should stand, as far as can be seen.

@@ -7,6 +7,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use crate::plural::counted;
+use crate::shard::context::Context;
 
 /// Time without a further loss after which the operator is told. Longer than the time between two
 /// looks at what is vacant.
@@ -45,6 +46,7 @@ impl Toll {
 pub(crate) struct Losses {
     begun: Toll,
     revived: Toll,
+    incomplete: Toll,
     overtaken: Toll,
     unreadable: Toll,
     /// When the first and the last of them was noted.
@@ -58,10 +60,18 @@ impl Losses {
         self.note(now);
     }
 
-    /// Notes a slot that goes on with the keys of this node's replica.
+    /// Notes a slot that goes on with this node's replica, which has every acknowledged write.
     pub(crate) fn goes_on(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.revived.add(slot, keys);
         self.note(now);
+    }
+
+    /// Counts and notes a slot that goes on with this node's copy, though copies that are gone may
+    /// have had later acknowledged writes.
+    pub(super) fn may_lack_writes(&mut self, context: &mut Context, slot: Slot, keys: usize) {
+        context.counters.slots_lost += 1;
+        self.incomplete.add(slot, keys);
+        self.note(context.now.moment);
     }
 
     /// Notes a slot that others began anew while this node led it, and the keys that go with it.
@@ -87,10 +97,11 @@ impl Losses {
         if now.since(last) < QUIET && now.since(first) < QUIET_MAX {
             return Vec::new();
         }
-        let Self { begun, revived, overtaken, unreadable, .. } = std::mem::take(self);
+        let Self { begun, revived, incomplete, overtaken, unreadable, .. } = std::mem::take(self);
         let lines = [
             data_lost(shard, &begun),
             went_on(shard, &revived),
+            possibly_lost(shard, &incomplete),
             taken_over(shard, &overtaken),
             not_understood(shard, &unreadable),
         ];
@@ -114,6 +125,15 @@ fn went_on(shard: u16, revived: &Toll) -> Option<String> {
         "shard {shard}: {slots} lost the majority of replicas; {they} on here, in a new era, with \
          the {} that this node holds",
         counted(revived.keys, "key", "keys")
+    ))
+}
+
+/// What the operator is told of slots that go on with a copy that may be behind.
+fn possibly_lost(shard: u16, incomplete: &Toll) -> Option<String> {
+    let went_on = went_on(shard, incomplete)?;
+    Some(format!(
+        "DATA LOST (possibly): {went_on}; acknowledged writes that only the lost replicas held are \
+         missing"
     ))
 }
 

@@ -115,7 +115,7 @@ impl Maintenance {
     }
 
     /// Takes in what has happened to replicas.
-    pub(crate) fn take_events(&mut self, slots: &mut Slots, around: &Around) {
+    pub(crate) fn take_events(&mut self, slots: &mut Slots, around: &mut Around) {
         let now = around.context.now.moment;
         for (slot, event) in std::mem::take(&mut slots.marks.events) {
             match event {
@@ -125,7 +125,10 @@ impl Maintenance {
                 // Who goes on once a majority is lost for good has asked, and holds as much.
                 Event::Overtaken { .. }
                     if self.vacancies.has_survivors(slot) || self.roll_calls.has(slot) => {}
-                Event::Overtaken { keys } => self.losses.overtaken(slot, keys, now),
+                Event::Overtaken { keys } => {
+                    around.context.counters.slots_lost += u64::from(keys > 0);
+                    self.losses.overtaken(slot, keys, now);
+                }
             }
         }
     }

@@ -197,7 +197,11 @@ impl Moves {
                         self.queue.adds_copy(around.context.now.moment);
                     }
                     slots.marks.unsettled.insert(slot);
-                    slots.with_group(around, place, |group, _, out| group.take_step(step, out));
+                    let adds_successor =
+                        slots.successor(around, place).map(Step::Learn) == Some(step);
+                    if !(adds_successor && slots.pass_vote(around, place)) {
+                        slots.with_group(around, place, |group, _, out| group.take_step(step, out));
+                    }
                 }
             }
         }
@@ -211,22 +215,31 @@ impl Moves {
                 around.presence(node) == Presence::Away
                     || slots.is_too_new_for(&around.context, slot, node)
             }
-            Step::Settled | Step::Wait | Step::Remove(_) => false,
+            // The slot stops serving with this step. A follower that is only slow is waited for.
+            Step::Reserve { informs: true, .. } => {
+                slots.owners(&around.context, slot).iter().any(|owner| {
+                    let member = around.context.members.node(*owner);
+                    *owner != around.context.me && member.is_some_and(|it| it.state.is_live())
+                })
+            }
+            Step::Settled | Step::Wait | Step::Remove(_) | Step::Reserve { .. } => false,
         }
     }
 
     /// Opens snapshots that are needed and sends what the budget and the links have room for.
     fn send_snapshots(&mut self, slots: &mut Slots, around: &mut Around, slot: Slot) {
         let place = slots.place(slot);
+        let Some(group) = &slots.seats[place].group else { return };
+        let lacking: Vec<NodeId> = group.lacking().collect();
         // Who leaves gives its slots to whoever is there, though the others have a place for the
         // dead on their ring. Nor do writes wait until all see the same ring.
-        let ring = if around.context.wish.leaving || self.hurried.contains(slot) {
+        let holds_writes_up = self.hurried.contains(slot)
+            || lacking.iter().any(|node| group.config().has_voter(*node));
+        let ring = if around.context.wish.leaving || holds_writes_up {
             ANY_RING
         } else {
             around.context.wish.placement.digest()
         };
-        let Some(group) = &slots.seats[place].group else { return };
-        let lacking: Vec<NodeId> = group.lacking().collect();
         if lacking.is_empty() && group.snapshots().next().is_none() {
             return;
         }

@@ -89,9 +89,8 @@ impl Vacancies {
         let (last, Config { voters, learners, .. }) = (group.last(), group.config());
         let leader = group.leader();
         // A learner may have had everything when the last voter went.
-        let known =
-            voters.iter().chain(learners).filter(|node| !never_returns(&around.context, **node));
-        let known: Vec<NodeId> = known.copied().collect();
+        let known = voters.iter().chain(learners);
+        let known: Vec<NodeId> = known.filter_map(|id| survivor(&around.context, *id)).collect();
         // Whoever came in by a later config may hold more, too.
         let others = around.peers.ids();
         let others = others.filter(|node| around.presence(*node) != Presence::Away);
@@ -198,8 +197,13 @@ impl Vacancies {
 fn has_lost_majority(slots: &Slots, context: &Context, place: usize) -> bool {
     let Some(group) = &slots.seats[place].group else { return false };
     let Config { voters, .. } = group.config();
-    let left = voters.iter().filter(|node| !never_returns(context, **node)).count();
+    let left = voters.iter().filter_map(|voter| survivor(context, *voter)).count();
     group.last() > Version::ZERO && left < group.config().majority()
+}
+
+/// The node behind an id in a config, unless there is none or it is gone for good.
+fn survivor(context: &Context, id: NodeId) -> Option<NodeId> {
+    context.members.holder_of(id).filter(|node| !never_returns(context, *node))
 }
 
 /// Whether a node is taken to be gone for good. Where slots have one copy it is enough that it
@@ -235,8 +239,20 @@ fn somebody_is_away(around: &Around) -> bool {
 fn revive(slots: &mut Slots, around: &mut Around, slot: Slot, losses: &mut Losses) {
     let place = slots.place(slot);
     let heard = (slots.routes.get(slot).era, slots.routes.get(slot).term);
-    losses.goes_on(slot, slots.seats[place].table.len(), around.context.now.moment);
+    let keys = slots.seats[place].table.len();
+    if slots.group(slot).is_some_and(|group| took_part_in_every_commit(&around.context, group)) {
+        losses.goes_on(slot, keys, around.context.now.moment);
+    } else {
+        losses.may_lack_writes(&mut around.context, slot, keys);
+    }
     slots.revive(around, place, heard);
+}
+
+/// Whether this replica is one of two voters beside a placeholder that never had a successor.
+fn took_part_in_every_commit(context: &Context, group: &Group) -> bool {
+    group.has_vote()
+        && group.config().voters.len() == 3
+        && group.placeholder().is_some_and(|id| context.members.holder_of(id).is_none())
 }
 
 /// How long a slot must have been without a living leader before it begins anew here; `None` if

@@ -154,7 +154,7 @@ impl Slots {
                 self.busy.insert(slot);
             }
             Effect::Committed => self.acknowledge(around, place),
-            Effect::Deposed => {
+            Effect::Deposed | Effect::Abandon => {
                 while let Some(asker) = self.gates.give_up(&mut self.seats[place].gated) {
                     around.answer(asker, Answer::Outcome(Outcome::Unknown));
                 }
@@ -178,6 +178,9 @@ impl Slots {
         self.replace_table(context, place, Version::ZERO, Tables::new());
         if let Some(group) = self.seats[place].group.take() {
             self.dropped.insert(slot, (group.era(), group.term()));
+            if !group.has_never_held() {
+                self.once_held.insert(slot);
+            }
         }
         self.count_voters(place);
         self.busy.insert(slot);

@@ -29,12 +29,13 @@ mod serve;
 pub(crate) mod share;
 pub(crate) mod shelving;
 mod shortage;
+pub(crate) mod successor;
 pub(crate) mod watch_limit;
 mod watchers;
 
 use std::collections::BTreeMap;
 
-use piccolo_ring::group::Group;
+use piccolo_ring::group::{Group, Safeguards};
 use piccolo_schema::ids::{Era, Slot, Term};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
@@ -76,6 +77,10 @@ pub(crate) struct Slots {
     /// Where replicas stood that this node had and was told to drop: what was forgotten with them
     /// must not be undone by a later replica.
     dropped: BTreeMap<Slot, (Era, Term)>,
+    /// Slots of which a dropped replica held entries: an empty replica of these does not vote.
+    once_held: SlotSet,
+    /// What every replica here is told.
+    safeguards: Safeguards,
     /// Slots of which no snapshot is taken until then, since the last one could not be read.
     resting: BTreeMap<Slot, Moment>,
     /// Tables that were dropped: giving one back at once may take seconds.
@@ -111,6 +116,8 @@ impl Slots {
             busy: SlotSet::default(),
             allowance: Allowance::default(),
             dropped: BTreeMap::new(),
+            once_held: SlotSet::default(),
+            safeguards: Safeguards::default(),
             resting: BTreeMap::new(),
             graves: Vec::new(),
             scratch: Scratch::default(),

@@ -7,6 +7,7 @@ use piccolo_schema::time::Moment;
 
 use super::Slots;
 use super::marks::Event;
+use super::successor::needs_successor;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
 
@@ -16,12 +17,13 @@ impl Slots {
         let place = self.place(message.slot);
         let slot = message.slot;
         let ring = around.context.wish.placement.digest();
-        let seat = &mut self.seats[place];
-        if seat.group.is_none() {
-            let before = self.dropped.get(&slot).copied();
-            match Group::answer_unheld(around.context.me, from, &message, before) {
+        if self.distrusts(around, from, &message) {
+            return;
+        }
+        if self.seats[place].group.is_none() {
+            match self.first_replica(around.context.me, from, &message) {
                 Ok(group) => {
-                    seat.group = Some(Box::new(group));
+                    self.seats[place].group = Some(Box::new(group));
                     self.marks.changed.insert(slot);
                 }
                 Err(answer) => {
@@ -96,7 +98,8 @@ impl Slots {
                 && (route.era, route.term) <= (group.era(), group.term())
                 && around.context.wish.placement.owners(slot).contains(&around.context.me)
         };
-        group.is_alone() || group.is_quiet() && (group.is_leader() || follows())
+        let leads = || group.is_leader() && !needs_successor(around, group);
+        group.is_alone() || group.is_quiet() && (leads() || follows())
     }
 
     /// Whether the slot at `place` should be held or led here, and is not.

@@ -1,9 +1,12 @@
-//! A slot begins with one voter: when a cluster is founded, after an outage, and when a majority is
-//! given up. What it acknowledged then would be lost with that one node. So its writes wait until
-//! it has a second voter, and a slot in which one waits gets its copies before all others.
+//! What a slot with one voter acknowledged would be lost with that one node. So its writes wait
+//! until it has a second voter, and a slot in which one waits gets its copies before all others.
+//!
+//! With three members, three replicas and majority acknowledgements there is no exception. Smaller
+//! clusters wait only in a slot that has just begun, and only while a second voter can be reached.
 
 use piccolo_gossip::State;
-use piccolo_ring::group::Presence;
+use piccolo_ring::group::{Presence, Safeguards};
+use piccolo_schema::features::RESERVED_VOTES;
 use piccolo_schema::ids::Slot;
 
 use super::Slots;
@@ -12,6 +15,31 @@ use crate::shard::context::Context;
 use crate::shard::context::settings::Acks;
 
 impl Slots {
+    /// The members or the placement have changed: tells all replicas which safeguards apply now.
+    pub(crate) fn revise_safeguards(&mut self, context: &Context) {
+        let needs_two_voters = context.settings.acks == Acks::Majority
+            && context.wish.placement.replicas() >= 3
+            && context.members.has_three;
+        let reserves_votes = needs_two_voters && context.members.features & RESERVED_VOTES != 0;
+        let safeguards = Safeguards { needs_two_voters, reserves_votes };
+        if std::mem::replace(&mut self.safeguards, safeguards) == safeguards {
+            return;
+        }
+        for (place, slot) in self.share.slots().enumerate() {
+            let Some(group) = &mut self.seats[place].group else { continue };
+            group.set_safeguards(safeguards);
+            if group.is_leader() {
+                self.marks.wishes.insert(slot);
+            }
+            self.count_voters(place);
+        }
+    }
+
+    /// Whether no write may be acknowledged by one replica.
+    pub(crate) fn needs_two_voters(&self) -> bool {
+        self.safeguards.needs_two_voters
+    }
+
     /// All slots have begun here, at the founder of a cluster that knows no other member yet.
     pub(crate) fn expect_copies(&mut self, context: &Context) {
         (0..self.seats.len()).for_each(|place| self.expect_copy(context, place));
@@ -36,12 +64,13 @@ impl Slots {
     }
 
     /// A write has come to the slot at `place`, which lacks its second voter. Returns whether it
-    /// has to wait: not while nobody is there to become one, as with a leader of two that goes on
-    /// alone.
+    /// has to wait. Without the safeguard it does not while nobody is there to become one.
     #[cold]
     pub(super) fn asks_for_copy(&mut self, around: &Around, place: usize) -> bool {
         let slot = self.slot_at(place);
-        let waits = !around.context.wish.settled || self.may_get_copy(around, slot);
+        let waits = self.safeguards.needs_two_voters
+            || !around.context.wish.settled
+            || self.may_get_copy(around, slot);
         if waits {
             self.marks.awaited.insert(slot);
         } else if around.context.members.peers.is_empty() {
@@ -67,6 +96,8 @@ impl Slots {
             .is_some_and(|group| group.is_leader() && group.config().voters.len() == 1);
         if !is_only_voter {
             seat.expect_no_copy();
+        } else if seat.group.as_ref().is_some_and(|group| !group.takes_writes()) {
+            seat.moving().lacks_copy = true;
         }
     }
 }

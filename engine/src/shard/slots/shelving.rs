@@ -30,6 +30,7 @@ impl Slots {
             }
         }
         if broken > 0 {
+            context.counters.slots_lost += broken as u64;
             let slots = counted(broken, "slot", "slots");
             context.warn(format!("DATA LOST: the log has no whole image of {slots}"));
         }
@@ -51,7 +52,9 @@ impl Slots {
         let (place, context) = (self.place(slot), &mut around.context);
         let copy = self.feed.disk.as_mut().and_then(|disk| disk.shelf.take(slot));
         let had = copy.as_ref().map_or(Version::ZERO, |copy| copy.stand.last);
-        let group = Group::create(context.me, slot, origin_behind(had, context.now.wall), before);
+        let origin = origin_behind(had, context.now.wall);
+        let mut group = Group::create(context.me, slot, origin, before);
+        group.set_safeguards(self.safeguards);
         let stand = Stand { era: group.era(), last: group.last() };
         self.seats[place].group = Some(Box::new(group));
         match (&mut self.feed.disk, copy) {
@@ -64,6 +67,7 @@ impl Slots {
             (None, _) => {}
         }
         self.note_new_era(context, place);
+        self.count_voters(place);
         self.marks.changed.insert(slot);
         self.run_effect(around, place, Effect::Leads);
         self.run_effect(around, place, Effect::Serves);

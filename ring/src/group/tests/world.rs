@@ -103,7 +103,9 @@ impl World {
                     replica.aside.clear();
                     replica.group = None;
                 }
-                Effect::Deposed => panic!("nobody is deposed: leaders only give up"),
+                Effect::Deposed | Effect::Abandon => {
+                    panic!("nobody is deposed: leaders only give up")
+                }
                 Effect::Serves | Effect::Follows => {}
             }
         }

@@ -30,9 +30,10 @@ pub(super) fn confirm_saved(
     number: u32,
 ) {
     let wished = around.context.wish.placement.owners(slot).len();
-    let has_copies = slots
-        .group(slot)
-        .is_some_and(|group| group.config().has(asker) || group.config().voters.len() >= wished);
+    let has_copies = slots.group(slot).is_some_and(|group| {
+        let copies = group.config().voters.len() - usize::from(group.placeholder().is_some());
+        group.config().has(asker) || copies >= wished
+    });
     if has_copies && slots.may_serve(&around.context, slots.place(slot)) {
         let message = Word::Saved.message(slot, number);
         match &mut slots.feed.disk {

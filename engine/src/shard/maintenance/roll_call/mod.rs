@@ -23,7 +23,7 @@ use crate::shard::slots::shelving::era_by_clock;
 use crate::slot_set::SlotSet;
 use answers::holding;
 use spares::Spares;
-use verdict::{Holding, Place, Verdict, lot, verdict};
+use verdict::{Holding, Place, Verdict, lot, may_lack_writes, verdict};
 use window::Window;
 use words::{CALL, Word, number_at};
 
@@ -226,9 +226,11 @@ impl RollCalls {
         self.doubted.set(slot, own.runs() && !is_led);
         let config = slots.group(slot).filter(|_| own.runs()).map(Group::config);
         let verdict = verdict(slot, me, config, &all);
+        let (wiped, wish) = (&around.context.members.roll.wiped, &around.context.wish);
+        let is_doubtful = may_lack_writes(config, &all, wish.placement.replicas(), wiped);
         self.mark_stranded(slots, slot, verdict == Verdict::GoOn && !is_complete);
         match verdict {
-            Verdict::GoOn if is_complete => go_on(slots, around, slot, own, losses),
+            Verdict::GoOn if is_complete => go_on(slots, around, slot, own, is_doubtful, losses),
             Verdict::StepDown if is_complete => slots.discard(around, slots.place(slot)),
             _ => {}
         }
@@ -264,8 +266,16 @@ fn footing(slots: &Slots, slot: Slot) -> Footing {
     )
 }
 
-/// Leads a slot in a new era, with what is `held` of it here.
-fn go_on(slots: &mut Slots, around: &mut Around, slot: Slot, held: Holding, losses: &mut Losses) {
+/// Leads a slot in a new era, with what is `held` of it here. `is_doubtful`: that may lack
+/// acknowledged writes.
+fn go_on(
+    slots: &mut Slots,
+    around: &mut Around,
+    slot: Slot,
+    held: Holding,
+    is_doubtful: bool,
+    losses: &mut Losses,
+) {
     let (place, route, now) = (slots.place(slot), *slots.routes.get(slot), around.context.now);
     let era = era_by_clock(route.era.max(held.stand.era), now.wall);
     let before = (era, route.term.max(held.stand.last.term));
@@ -275,15 +285,22 @@ fn go_on(slots: &mut Slots, around: &mut Around, slot: Slot, held: Holding, loss
         // As for a vote: no leader before may count on this replica any more.
         slots
             .with_group(around, place, |group, support, out| is_free = group.is_free(support, out));
-        if is_free {
-            losses.goes_on(slot, keys, now.moment);
-            slots.revive(around, place, before);
+        if !is_free {
+            return;
         }
-        return;
+        if is_doubtful {
+            losses.may_lack_writes(&mut around.context, slot, keys);
+        } else {
+            losses.goes_on(slot, keys, now.moment);
+        }
+        return slots.revive(around, place, before);
     }
     if held.place == Place::Nowhere {
         around.context.counters.slots_lost += 1;
         losses.begins(slot, now.moment);
+    } else if is_doubtful {
+        let keys = slots.shelved(slot).map_or(0, |copy| copy.table.len());
+        losses.may_lack_writes(&mut around.context, slot, keys);
     }
     if slots.group(slot).is_some() {
         slots.discard(around, place);

@@ -71,6 +71,25 @@ pub(super) fn verdict(
     }
 }
 
+/// Whether the best of `all` copies may lack acknowledged writes: `wiped` members have lost their
+/// data, and too few copies of the latest era are left to meet every majority of `replicas`.
+pub(super) fn may_lack_writes(
+    config: Option<&Config>,
+    all: &[(NodeId, Holding)],
+    replicas: usize,
+    wiped: &[NodeId],
+) -> bool {
+    // A wiped member without a vote may have got its copy from a leader that was behind itself.
+    let is_evidence = |(node, held): &&(NodeId, Holding)| {
+        let votes = config.is_some_and(|config| config.has_voter(*node));
+        held.place != Place::Nowhere && (votes || !wiped.contains(node))
+    };
+    let latest = all.iter().map(|(_, held)| held.stand.era).max();
+    let copies = all.iter().filter(is_evidence).filter(|(_, held)| Some(held.stand.era) == latest);
+    let copies = copies.count();
+    !wiped.is_empty() && copies <= replicas.min(copies + wiped.len()) / 2
+}
+
 #[cfg(test)]
 mod tests {
     use piccolo_schema::ids::{Era, Term, Version};
@@ -94,6 +113,24 @@ mod tests {
         assert_eq!(verdicts([(Shelf, 4), (Shelf, 6), (Shelf, 5)]), [Wait, GoOn, Wait]);
         assert_eq!(verdicts([(Shelf, 6), (Shelf, 6), (Follower, 6)]), [Wait, Wait, GoOn]);
         assert_eq!(verdicts([(Shelf, 6); 3]).iter().filter(|is| **is == GoOn).count(), 1);
+    }
+
+    #[test]
+    fn writes_may_be_missing_only_if_a_majority_of_the_copies_may_be_wiped() {
+        let stand = Stand { era: Era::FIRST, last: Version { term: Term(1), seq: 1 } };
+        let nodes = [1, 2, 3, 4, 5].map(NodeId);
+        let mut all = nodes.map(|node| (node, Holding { stand, place: Shelf }));
+        let lacks = |copies: usize, replicas, wiped: usize| {
+            may_lack_writes(None, &all[..copies], replicas, &nodes[5 - wiped..])
+        };
+        assert!(lacks(1, 3, 1) && lacks(1, 3, 2) && lacks(1, 2, 1) && lacks(2, 5, 3));
+        assert!(!lacks(1, 3, 0), "a slot that had one copy still has it");
+        assert!(!lacks(2, 3, 1) && !lacks(2, 3, 2) && !lacks(1, 1, 1) && !lacks(2, 5, 1));
+        let config = Config { version: 1, voters: nodes[..3].into(), learners: Vec::new() };
+        assert!(may_lack_writes(None, &all[..2], 3, &nodes[1..]), "the second copy is new");
+        assert!(!may_lack_writes(Some(&config), &all[..2], 3, &nodes[1..]), "but it has a vote");
+        all[1].1.stand.era = Era::FIRST.next(nodes[1]);
+        assert!(may_lack_writes(None, &all[..2], 3, &nodes[4..]), "one is of an earlier era");
     }
 
     #[test]

@@ -195,7 +195,7 @@ impl World {
                     self.tell(key, version);
                 }
             }
-            Effect::Deposed => node.pending.clear(),
+            Effect::Deposed | Effect::Abandon => node.pending.clear(),
             Effect::Void => {
                 node.entries.clear();
                 node.aside.clear();

@@ -1,0 +1,73 @@
+//! A restarted node takes over the votes that were
+//! [reserved](piccolo_ring::group::placeholder_for) for it when it stopped.
+
+use piccolo_ring::group::{Effect, Group};
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::slot_message::{Body, SlotMessage};
+
+use super::Slots;
+use crate::disk::stand::Stand;
+use crate::shard::around::Around;
+
+impl Slots {
+    /// The node for which the slot at `place` reserves a vote, if that node can be reached.
+    pub(crate) fn successor(&self, around: &Around, place: usize) -> Option<NodeId> {
+        let placeholder = self.seats[place].group.as_ref()?.placeholder()?;
+        around.context.members.holder_of(placeholder).filter(|node| around.peers.reaches(*node))
+    }
+
+    /// Passes the reserved vote of the slot at `place` on. Returns whether that was possible.
+    pub(crate) fn pass_vote(&mut self, around: &mut Around, place: usize) -> bool {
+        let Some(successor) = self.successor(around, place) else { return false };
+        let mut is_passed = false;
+        self.with_group(around, place, |group, _, out| {
+            is_passed = group.pass_vote_to(successor, out);
+        });
+        if is_passed {
+            self.marks.unsettled.insert(self.slot_at(place));
+        }
+        is_passed
+    }
+
+    /// Creates the replica that takes in `message`, or returns the answer of a node without one.
+    pub(super) fn first_replica(
+        &self,
+        me: NodeId,
+        from: NodeId,
+        message: &SlotMessage,
+    ) -> Result<Group, Option<Box<Effect>>> {
+        let before = self.dropped.get(&message.slot).copied();
+        let mut group = if self.once_held.contains(message.slot) {
+            Group::answer_unheld(me, from, message, before)
+        } else {
+            Group::answer_never_held(me, from, message, before)
+        }?;
+        group.set_safeguards(self.safeguards);
+        Ok(group)
+    }
+
+    /// Whether this node holds nothing of a slot, and has evidence against the candidate that asks
+    /// for its vote. A candidate that missed a whole life of this node takes it for the successor,
+    /// and may lack writes that the true successor acknowledged.
+    #[inline]
+    pub(super) fn distrusts(&self, around: &Around, from: NodeId, message: &SlotMessage) -> bool {
+        let SlotMessage { slot, era, body: Body::Canvass { last, .. }, .. } = *message else {
+            return false;
+        };
+        let route = self.routes.get(slot);
+        let is_led = route.leader != from && around.peers.reaches(route.leader);
+        let is_behind = self.shelved(slot).is_some_and(|copy| copy.stand > Stand { era, last });
+        self.seats[self.place(slot)].stand().is_none()
+            && self.group(slot).is_none_or(Group::has_never_held)
+            && (is_led || is_behind || route.era > era)
+    }
+}
+
+/// Whether a leader has a placeholder and an unreachable voter: only the successor can help.
+pub(crate) fn needs_successor(around: &Around, group: &Group) -> bool {
+    let Some(placeholder) = group.placeholder().filter(|_| group.is_leader()) else { return false };
+    let is_away = |voter: &NodeId| {
+        *voter != placeholder && *voter != around.context.me && !around.peers.reaches(*voter)
+    };
+    group.config().voters.iter().any(is_away)
+}

@@ -1,0 +1,156 @@
+//! The vote of a stopped node is reserved for its *successor*, the next process under its name.
+//!
+//! Two voters cannot outlast the failure of either. So the third voter is not removed, but replaced
+//! by a *placeholder*: an id that never answers. The successor takes the place of the placeholder
+//! as a voter with an empty state, and forms a majority with either of the other two.
+//!
+//! The successor may vote without the stopped node's data, because both remaining voters hold that
+//! data or can win no election: a majority of the old voters holds the replacement before anybody
+//! passes the vote on, and the placeholder acknowledges no later change.
+
+use piccolo_schema::ids::{Era, NodeId, Term, Version};
+use piccolo_schema::slot_message::{Body, Config, SlotMessage};
+
+use super::progress::Progress;
+use super::{Effect, Group, Lane, Role};
+
+/// The upper half of every placeholder. Node ids are random, so no node has it.
+const PREFIX: u128 = u128::MAX << 64;
+
+/// The id that stands in a config for the successor of `node`.
+pub const fn placeholder_for(node: NodeId) -> NodeId {
+    NodeId(PREFIX | (node.0 ^ (node.0 >> 64)))
+}
+
+/// Whether an id in a config names no node.
+pub const fn is_placeholder(node: NodeId) -> bool {
+    node.0 & PREFIX == PREFIX
+}
+
+/// How far other replicas know the voters of this replica's latest config.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Reservation {
+    /// The voters are those of the change that carried the config.
+    Replicated,
+    /// This replica put a placeholder into the config, and may be the only one that holds it.
+    Proposed,
+    /// This replica passed the placeholder's vote on. Its first change as leader says so.
+    Passed,
+}
+
+impl Group {
+    /// The placeholder among the voters of the latest config.
+    pub fn placeholder(&self) -> Option<NodeId> {
+        self.config.voters.iter().copied().find(|voter| is_placeholder(*voter))
+    }
+
+    /// Replaces `node`, one of three voters, by its placeholder. The change is never taken back.
+    pub(super) fn reserve_vote(&mut self, node: NodeId, informs: bool, out: &mut Vec<Effect>) {
+        assert!(self.config_committed(), "the previous config is not committed");
+        assert!(self.config.voters.len() == 3, "two replicas are no majority of the voters");
+        // A node that holds its own replacement neither stands nor votes for a replica that lacks
+        // the replacement. So it gets the change only if the remaining follower is silent.
+        if !informs && let Role::Leader(reign) = &mut self.role {
+            reign.followers.retain(|progress| progress.node != node);
+            reign.uninformed = Some(node);
+        }
+        replace_voter(&mut self.config, node, placeholder_for(node));
+        self.repeat_config(out);
+        self.reservation = Reservation::Proposed;
+    }
+
+    /// If the remaining follower is silent, has the replaced voter acknowledge its replacement.
+    pub(super) fn inform_replaced(
+        &mut self,
+        is_silent: &dyn Fn(NodeId) -> bool,
+        out: &mut Vec<Effect>,
+    ) {
+        let Role::Leader(reign) = &mut self.role else { return };
+        let is_needed = |_: &mut NodeId| reign.followers.iter().any(|it| is_silent(it.node));
+        if let Some(node) = reign.uninformed.take_if(is_needed) {
+            reign.followers.push(Progress::asked(node));
+            self.ask(node, out);
+        }
+    }
+
+    /// Gives the placeholder's vote to `successor`, if that is safe now. Returns whether it did.
+    ///
+    /// Every replica must name the same successor, and that node must not have been a voter before.
+    pub fn pass_vote_to(&mut self, successor: NodeId, out: &mut Vec<Effect>) -> bool {
+        let Some(placeholder) = self.placeholder() else { return false };
+        let is_committed = self.config_committed();
+        // A follower that holds the placeholder is a majority of three with its sender.
+        let is_on_majority = is_committed || self.reservation != Reservation::Proposed;
+        if !is_on_majority || !self.has_vote() || self.config.has_voter(successor) {
+            return false;
+        }
+        if let Role::Leader(reign) = &mut self.role
+            && let Some(before) = reign.before.as_mut().filter(|_| !is_committed)
+        {
+            if before.has_voter(successor) {
+                return false;
+            }
+            replace_voter(before, placeholder, successor);
+        }
+        replace_voter(&mut self.config, placeholder, successor);
+        if self.is_leader() {
+            self.repeat_config(out);
+        } else {
+            self.reservation = Reservation::Passed;
+        }
+        true
+    }
+
+    /// Replicates the latest config, in which one voter has another id now.
+    pub(super) fn repeat_config(&mut self, out: &mut Vec<Effect>) {
+        self.change_config(self.config.voters.clone(), self.config.learners.clone(), out);
+    }
+
+    /// What a voter without a follower's progress counts for in a commit. A replaced voter still
+    /// helps to commit its own replacement, and nothing after it.
+    #[cold]
+    pub(super) fn held_by_replaced(&self, voter: NodeId, followers: &[Progress]) -> Version {
+        let replaced = followers.iter().find(|progress| placeholder_for(progress.node) == voter);
+        replaced.map_or(Version::ZERO, |progress| progress.acked.min(self.config_at))
+    }
+
+    /// As [`Self::answer_unheld`], on a node that has never held the slot. Such a node has
+    /// forgotten no change, so it votes like any voter that is behind.
+    ///
+    /// # Errors
+    ///
+    /// The message is none that begins a replica; the effect, if any, is the answer.
+    pub fn answer_never_held(
+        me: NodeId,
+        from: NodeId,
+        message: &SlotMessage,
+        before: Option<(Era, Term)>,
+    ) -> Result<Self, Option<Box<Effect>>> {
+        let (slot, said) = (message.slot, (message.era, message.term));
+        let answer = |(era, term), body| {
+            let message = SlotMessage { slot, era, term, body };
+            Err(Some(Box::new(Effect::Send { to: from, lane: Lane::Ordinary, message })))
+        };
+        let group = match (&message.body, before) {
+            (Body::Canvass { .. }, Some(before)) if before > said => answer(before, Body::NOT_HELD),
+            (Body::Canvass { pre: true, .. }, _) => answer(said, Body::Vote { pre: true }),
+            // The dropped replica may have voted in this term.
+            (Body::Canvass { .. }, Some(before)) if before == said => Err(None),
+            (Body::Canvass { .. }, _) => Ok(Self::blank(me, slot, said.0, said.1)),
+            _ => Self::answer_unheld(me, from, message, before),
+        }?;
+        Ok(Self { never_held: true, ..group })
+    }
+
+    /// Whether this replica began with [`Self::answer_never_held`] and has held nothing since.
+    pub fn has_never_held(&self) -> bool {
+        self.never_held
+    }
+}
+
+fn replace_voter(config: &mut Config, old: NodeId, new: NodeId) {
+    if let Some(voter) = config.voters.iter_mut().find(|voter| **voter == old) {
+        *voter = new;
+        config.learners.retain(|learner| *learner != new);
+    }
+}

@@ -1,0 +1,32 @@
+//! What a leader does so that no write rests on one replica.
+
+use super::{Effect, Group};
+
+/// Set by the caller, who knows the cluster's members and settings. All are off by default.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Safeguards {
+    /// A leader that is the only voter acknowledges no write.
+    pub needs_two_voters: bool,
+    /// A leader replaces a stopped third voter by a [placeholder](super::placeholder_for).
+    pub reserves_votes: bool,
+}
+
+impl Group {
+    /// Applies these safeguards from now on.
+    pub fn set_safeguards(&mut self, safeguards: Safeguards) {
+        self.safeguards = safeguards;
+    }
+
+    /// Whether a serving leader may execute writes. Else they wait for a second voter.
+    pub fn takes_writes(&self) -> bool {
+        !self.safeguards.needs_two_voters || self.config.voters.len() > 1
+    }
+
+    /// The config has changed. If this leader is its only voter, the next commit includes writes
+    /// that no other replica may hold, so those must not be acknowledged.
+    pub(super) fn abandon_unreplicated(&self, out: &mut Vec<Effect>) {
+        if self.is_leader() && !self.takes_writes() && self.committed < self.last {
+            out.push(Effect::Abandon);
+        }
+    }
+}
