@@ -59,6 +59,18 @@ def simulator(seeds: int) -> Check:
     )
 
 
+def replicated(test_filter: str) -> Check:
+    """The scripted simulations of replicated clusters whose names contain `test_filter`."""
+    optimized = ("--config", "profile.test.package.piccolo-engine.opt-level=1")
+    target = ("test", *optimized, "--features", "piccolo-sim/few-slots", "--test", "replicated")
+    return Check(
+        name=f"replicated {test_filter}",
+        build=(*target, "--no-run"),
+        run=(*target, "--", "--include-ignored", test_filter),
+        failure=r"^---- (?:\S+::)?(\w+) stdout ----",
+    )
+
+
 def fallbacks(file: str) -> list[Check]:
     """What runs, in this order, if a mutant of `file` survives the check that it names."""
     if file.startswith("ring/"):

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from .checks import Check, model, simulator, unit
+from .checks import Check, model, replicated, simulator, unit
 
 
 @dataclass(frozen=True)
@@ -113,6 +113,18 @@ CONSENSUS = [
     Mutant("any node releases a voter from any leader", GROUP + "release.rs",
            "acknowledged.leader == from && acknowledged.term <= term", "acknowledged.term <= term",
            unit("ring", "group::release")),
+    Mutant("the only voter takes writes", GROUP + "safeguards.rs",
+           "self.config.voters.len() > 1", "!self.config.voters.is_empty()",
+           model("last_")),
+    Mutant("the last voter acknowledges the writes in flight", GROUP + "safeguards.rs",
+           "out.push(Effect::Abandon);", "out.reserve(1);",
+           model("last_")),
+    Mutant("pass a vote on before its reservation is committed", GROUP + "placeholder.rs",
+           "if !is_on_majority || ", "if !is_on_majority && false || ",
+           model("restart")),
+    Mutant("a replaced voter commits later changes", GROUP + "placeholder.rs",
+           "progress.acked.min(self.config_at)", "progress.acked.min(self.last)",
+           model("restart")),
     Mutant("the model answers from uncommitted state", MODEL + "replica.rs",
            "then_some(self.entries & !waits)", "then_some(self.entries | waits)",
            model()),
@@ -135,6 +147,9 @@ DURABILITY = [
            "while let Some((asker, reply)) = self.gates.open(&mut self.seats[place].gated, all) { "
            "around.reply(asker, &reply);",
            SIMULATOR),
+    Mutant("a write waits for no second voter that is away", SHARD + "slots/second_copy.rs",
+           "let waits = self.safeguards.needs_two_voters", "let waits = false",
+           replicated("a_founder_that_is_cut_off_acknowledges_no_write")),
     Mutant("serve an expired entry", "engine/src/keyspace.rs",
            "entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now)",
            "entry.and_then(|entry| entry.expires).is_some_and(|at| at.0 == 0)",

@@ -8,6 +8,7 @@ use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use crate::cluster::{Host, Life};
+use crate::replicas::ReplicaCheck;
 use crate::world::World;
 
 /// Time within which every command is answered, one way or the other: the shard's own deadline
@@ -29,6 +30,8 @@ pub struct Checkers {
     pub split: bool,
     /// Commands may take longer than usual: there was a cut or a pause.
     pub slow: bool,
+    /// Writes that must be on two hosts when they are acknowledged.
+    pub replicas: ReplicaCheck,
 }
 
 impl Checkers {
@@ -131,6 +134,7 @@ impl Life {
 impl World {
     /// Checks what must hold at any time, in some of the slots.
     pub(crate) fn check(&mut self) {
+        (0..self.hosts.len()).for_each(|host| self.note_positions(host));
         let part = self.checkers.part;
         self.checkers.part = (part + 1) % PARTS;
         let sample = self.time.below(64) / PARTS * PARTS + part;
@@ -275,6 +279,20 @@ impl World {
     /// Where each slot is served, by host.
     pub fn served_by(&self) -> Vec<Option<usize>> {
         Slot::all().map(|slot| self.server_of(slot)).collect()
+    }
+
+    /// Whether another host than `absent` serves every slot, with a lease and a second voter.
+    pub fn is_served_without(&self, absent: usize) -> bool {
+        let others = self.hosts.iter().filter(|host| host.index != absent);
+        let lives: Vec<&Life> = others.filter_map(|host| host.life.as_ref()).collect();
+        Slot::all().all(|slot| {
+            lives.iter().any(|life| {
+                life.probe(slot).is_some_and(|probe| {
+                    let is_leased = probe.leased_until > life.clock(self.time.now).moment;
+                    probe.serves && is_leased && probe.config.voters.len() > 1
+                })
+            })
+        })
     }
 
     /// The first host that serves a slot.

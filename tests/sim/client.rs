@@ -263,6 +263,7 @@ impl World {
             }
             if let Op::Shared(key, call) = op {
                 self.sharing.lose(key, call);
+                self.checkers.replicas.forget((key, call));
             }
         }
         self.stir(index, 1000);
@@ -342,7 +343,11 @@ impl World {
                 self.judge_pair(*register, *low, &items)
             }
             (Op::Shared(key, call), value) => {
-                self.sharing.answer(*key, *call, &value, self.time.now.0)
+                if matches!(value, Value::Error(_)) {
+                    self.checkers.replicas.forget((*key, *call));
+                }
+                let wrong = self.sharing.answer(*key, *call, &value, self.time.now.0);
+                wrong.or_else(|| self.judge_replicas((*key, *call)))
             }
             (Op::Size, Value::Integer(size)) => {
                 self.clients[index].sizes.push(size);

@@ -15,6 +15,7 @@ pub mod membership;
 pub mod model;
 pub mod network;
 mod operator;
+pub mod replicas;
 pub mod reply;
 pub mod seeds;
 pub mod sharing;

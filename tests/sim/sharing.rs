@@ -226,7 +226,15 @@ fn is_refusal(text: &str) -> bool {
 pub fn next(world: &mut World, client: usize) -> (Vec<u8>, Op) {
     let World { clients, sharing, time, .. } = world;
     let (shares, only_reads) = (clients[client].shares, clients[client].only_reads);
-    sharing.ask(time, client, shares, only_reads)
+    let (bytes, op) = sharing.ask(time, client, shares, only_reads);
+    if let Op::Shared(key, call) = op
+        && let Some(Call { action: Action::Set(..) | Action::Increment, .. }) =
+            sharing.keys[key].calls[call]
+    {
+        let slot = sharing.slot(key);
+        world.note_write((key, call), slot);
+    }
+    (bytes, op)
 }
 
 impl World {

@@ -75,6 +75,9 @@ impl World {
     pub(crate) fn turn(&mut self, host: usize, shard: usize) {
         let now = self.time.now;
         let free = self.time.chance(0.5);
+        if self.life(host).node.leaving() {
+            self.note_positions(host);
+        }
         let life = self.life(host);
         let (id, clock, count) = (life.id, life.clock(now), life.shards.len());
         let (before, others) = life.shards.split_at_mut(shard);

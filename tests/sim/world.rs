@@ -112,6 +112,7 @@ impl World {
 
     /// Ends a process at once: its memory is lost, its connections end.
     pub fn kill(&mut self, host: usize) {
+        self.note_positions(host);
         let Some(life) = self.hosts[host].life.take() else { return };
         for desk in &life.shards {
             for (id, end) in desk.sockets.values() {

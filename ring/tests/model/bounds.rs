@@ -29,12 +29,16 @@ pub(crate) struct Bounds {
     pub(crate) desired: &'static [NodeId],
     /// Who may stand.
     pub(crate) candidates: &'static [NodeId],
+    /// Who may forget everything.
+    pub(crate) mortals: &'static [NodeId],
     /// The highest term.
     pub(crate) terms: u32,
     /// Messages under way at most: one more, and any of them is lost.
     pub(crate) in_flight: usize,
     /// Followers keep a backlog.
     pub(crate) has_large_slots: bool,
+    /// Whether no write may be acknowledged by one replica.
+    pub(crate) needs_two_voters: bool,
     pub(crate) left: Budget,
 }
 
@@ -51,7 +55,7 @@ impl Bounds {
         }
         all(&mut world, known, Event::Write(OLDEST));
         rest(&mut world, known, None);
-        world.begin(self.left);
+        world.begin(self.left, self.needs_two_voters);
         world
     }
 }

@@ -27,6 +27,10 @@ pub(crate) struct Budget {
     pub(crate) losses: u8,
     /// Replicas that go on in a new era.
     pub(crate) revivals: u8,
+    /// Leaders that replace a voter by its placeholder.
+    pub(crate) reservations: u8,
+    /// Replicas that give the placeholder's vote to the successor.
+    pub(crate) successions: u8,
 }
 
 impl Budget {
@@ -42,6 +46,8 @@ impl Budget {
         snapshots: 0,
         losses: 0,
         revivals: 0,
+        reservations: 0,
+        successions: 0,
     };
 
     /// For the time before.
@@ -56,6 +62,7 @@ impl Budget {
     /// Whether everything has happened that changes who holds what.
     pub(crate) fn is_spent(self) -> bool {
         [self.writes, self.deaths, self.steps, self.absences, self.losses, self.revivals] == [0; 6]
+            && [self.reservations, self.successions] == [0; 2]
     }
 
     /// What is left for this to happen.
@@ -68,6 +75,8 @@ impl Budget {
             Event::GoOn(_) => Some(&mut self.absences),
             Event::Open(_) => Some(&mut self.snapshots),
             Event::Revive => Some(&mut self.revivals),
+            Event::Reserve { .. } => Some(&mut self.reservations),
+            Event::PassVote => Some(&mut self.successions),
             Event::GiveUp => Some(&mut self.losses),
             Event::Receive { .. } | Event::Epoch { .. } | Event::Walk | Event::Renew(_) => None,
         }

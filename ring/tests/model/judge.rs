@@ -1,5 +1,7 @@
 //! What must hold in every state: the invariants of a slot.
 
+use piccolo_ring::group::is_placeholder;
+
 use crate::kept::Kept;
 use crate::replica::{Event, Outcome, Replica, Writes};
 use crate::world::{SLOTS, World};
@@ -22,6 +24,8 @@ pub(crate) enum Fault {
     Contents,
     /// Somebody disturbed a term without asking whether it would win another.
     Unasked,
+    /// A write was acknowledged that no second replica has held.
+    Unreplicated,
 }
 
 impl World {
@@ -45,6 +49,8 @@ impl World {
         let dropped = before.group.is_some() && outcome.replica.group.is_none();
         let votes = self.slots[usize::from(slot)].config.1 >> node & 1 == 1;
         self.accuse(dropped && votes, Fault::Dropped);
+        let is_unreplicated = outcome.told & !self.slots[usize::from(slot)].copied != 0;
+        self.accuse(self.needs_two_voters && is_unreplicated, Fault::Unreplicated);
         let Some(term) = outcome.led else { return };
         let places = &mut self.slots[usize::from(slot)];
         let (led, later) = places.led[term.0 as usize..].split_first_mut().unwrap();
@@ -76,6 +82,10 @@ impl World {
             self.accuse(serving.clone().count() > 1, Fault::TwoServe);
             self.accuse(serving.any(|node| lacks(&node)), Fault::Stale);
             let mut pairs = (0..NODES).flat_map(|a| (0..a).map(move |b| (a, b)));
+            if self.needs_two_voters {
+                let shared = pairs.clone().map(|(a, b)| replicas[a].entries & replicas[b].entries);
+                self.slots[slot].copied |= shared.fold(0, |all, writes| all | writes);
+            }
             let differ = pairs.any(|(a, b)| replicas[a].contradicts(&replicas[b]));
             self.accuse(differ, Fault::Contents);
             self.learn_config(slot);
@@ -87,6 +97,7 @@ impl World {
         let places = &mut self.slots[slot];
         for group in places.replicas.iter().filter_map(|replica| replica.group.as_ref()) {
             let (version, voters) = (group.config().version, group.config().voters.iter());
+            let voters = voters.filter(|voter| !is_placeholder(**voter));
             if group.config_committed() && version > places.config.0 {
                 places.config = (version, voters.fold(0, |all, voter| all | 1 << node_of(*voter)));
             }

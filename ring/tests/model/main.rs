@@ -84,7 +84,7 @@ const SOUND: &str = "nothing wrong ever happens";
 /// Looks at every state of a world.
 fn exhaust(bounds: Bounds) {
     let begin = || {
-        let model = Checked { bounds, known: Known::new(bounds.has_large_slots) };
+        let model = Checked { bounds, known: Known::new(&bounds) };
         model.checker().finish_when(HasDiscoveries::AnyFailures)
     };
     // What may happen is counted, so that paths end: depth first needs the least memory.
@@ -122,9 +122,11 @@ const SETTLED: Bounds = Bounds {
     members: THREE,
     desired: THREE,
     candidates: THREE,
+    mortals: &IDS,
     terms: 2,
     in_flight: 4,
     has_large_slots: false,
+    needs_two_voters: false,
     left: Budget::NONE,
 };
 
@@ -338,6 +340,75 @@ fn new_era() {
         members: &IDS,
         desired,
         in_flight,
+        left,
+        ..SETTLED
+    });
+}
+
+/// Where two replicas are required, a leader of two loses the other by a step or by silence, and
+/// gives it its vote back.
+#[test]
+fn last_voter() {
+    let left = Budget { writes: 2, absences: 1, steps: 1, resumes: bound(1, 2), ..Budget::NONE };
+    let two = &IDS[..2];
+    for desired in [two, &IDS[..1]] {
+        // The leader that removes the other has nobody left to go on without.
+        let left = Budget { absences: u8::from(desired == two), ..left };
+        exhaust(Bounds {
+            name: "last voter",
+            voters: two,
+            members: two,
+            desired,
+            terms: 1,
+            needs_two_voters: true,
+            left,
+            ..SETTLED
+        });
+    }
+}
+
+/// Where two replicas are required, both followers forget while a write is in flight. The leader
+/// goes on in a new era.
+#[test]
+fn last_survivor() {
+    let left = Budget { writes: 1, deaths: 2, revivals: 1, ..Budget::NONE };
+    let mortals = &IDS[1..3];
+    exhaust(Bounds { name: "last survivor", mortals, needs_two_voters: true, left, ..SETTLED });
+}
+
+/// A voter stops for a restart. Its successor votes with an empty state, for either of the others.
+#[test]
+fn restart() {
+    let left = Budget {
+        writes: bound(0, 1),
+        stands: 1,
+        snapshots: 1,
+        reservations: 1,
+        successions: 2,
+        ..Budget::NONE
+    };
+    exhaust(Bounds {
+        name: "restart",
+        desired: &[IDS[0], IDS[1], IDS[3]],
+        candidates: &IDS[1..3],
+        in_flight: 2,
+        needs_two_voters: true,
+        left,
+        ..SETTLED
+    });
+}
+
+/// A write races with the replacement of the stopped voter, and the successor elects the follower.
+#[test]
+fn restart_under_writes() {
+    let left = Budget { writes: 1, stands: 1, reservations: 1, successions: 1, ..Budget::NONE };
+    let left = Budget { absences: bound(0, 1), ..left };
+    exhaust(Bounds {
+        name: "restart under writes",
+        desired: &[IDS[0], IDS[1], IDS[3]],
+        candidates: &IDS[1..2],
+        in_flight: bound(1, 2),
+        needs_two_voters: true,
         left,
         ..SETTLED
     });

@@ -2,20 +2,25 @@
 
 use std::cell::Cell;
 
-use piccolo_ring::group::{Effect, Group, Lane, Presence};
+use piccolo_ring::group::{Effect, Group, Lane, Presence, Safeguards, Step};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Records, SlotMessage};
 use piccolo_schema::time::Moment;
 
 use crate::bonds::{Epochs, Given};
+use crate::bounds::Bounds;
 use crate::kept::{Kept, Table, fingerprint};
-use crate::{Node, id, node_of};
+use crate::{IDS, Node, id, node_of};
 
 /// Both ends of every snapshot see the same ring.
 const RING: u64 = 1;
 
 /// The size of a slot whose followers keep a backlog.
 const LARGE_SLOT_BYTES: usize = 1 << 30;
+
+/// The voter that stops for a restart, and its next life.
+const STOPPED: NodeId = IDS[2];
+const SUCCESSOR: NodeId = IDS[3];
 
 /// By which the term rises with the era.
 const REVIVAL_TERMS: u32 = 256;
@@ -30,6 +35,8 @@ pub(crate) struct Replica {
     pub(crate) group: Option<Group>,
     /// Where the replica before stood when it was dropped.
     dropped: Option<(Era, Term)>,
+    /// A replica that was dropped here held the slot.
+    once_held: bool,
     pub(crate) entries: Writes,
     aside: Writes,
     /// Made here and not committed yet: whoever asks for these waits.
@@ -66,6 +73,12 @@ pub(crate) enum Event {
     GiveUp,
     /// It goes on in a new era, if no leader counts on it.
     Revive,
+    /// The leader replaces the stopped voter by its placeholder, and tells it at once or later.
+    Reserve {
+        informs: bool,
+    },
+    /// It gives the placeholder's vote to the successor.
+    PassVote,
 }
 
 /// A message under way.
@@ -94,12 +107,15 @@ pub(crate) struct Known {
     messages: Table<SlotMessage>,
     outcomes: Table<Outcome>,
     has_large_slots: bool,
+    safeguards: Safeguards,
 }
 
 impl Known {
-    pub(crate) fn new(has_large_slots: bool) -> Self {
+    pub(crate) fn new(bounds: &Bounds) -> Self {
+        let Bounds { has_large_slots, needs_two_voters, .. } = *bounds;
+        let safeguards = Safeguards { needs_two_voters, ..Safeguards::default() };
         let (replicas, messages, outcomes) = (Table::new(), Table::new(), Table::new());
-        Self { replicas, messages, outcomes, has_large_slots }
+        Self { replicas, messages, outcomes, has_large_slots, safeguards }
     }
 
     pub(crate) fn keep(&self, replica: Replica) -> Kept<Replica> {
@@ -121,7 +137,7 @@ impl Known {
             let given = Given { epochs: Cell::new(epochs), lapsed };
             let mut at = Acting { node, replica: (*replica).clone(), led: None, told: 0 };
             let mut sent = Vec::new();
-            for effect in at.take(event, &given) {
+            for effect in at.take(event, &given, self.safeguards) {
                 if let Effect::Send { to, lane, message } = effect {
                     let message = self.messages.keep(message);
                     sent.push(Sent { to: node_of(to), lane, message });
@@ -147,12 +163,17 @@ struct Acting {
 }
 
 impl Acting {
-    fn take(&mut self, event: Event, given: &Given) -> Vec<Effect> {
+    fn take(&mut self, event: Event, given: &Given, safeguards: Safeguards) -> Vec<Effect> {
         let mut out = Vec::new();
         if let Event::Receive { from, message } = event
             && self.replica.group.is_none()
         {
-            match Group::answer_unheld(id(self.node), id(from), &message, self.replica.dropped) {
+            let answer = if self.replica.once_held {
+                Group::answer_unheld
+            } else {
+                Group::answer_never_held
+            };
+            match answer(id(self.node), id(from), &message, self.replica.dropped) {
                 Ok(group) => self.replica.group = Some(group),
                 Err(effect) => return effect.into_iter().map(|effect| *effect).collect(),
             }
@@ -160,6 +181,7 @@ impl Acting {
         let Replica { group: Some(group), entries, pending, .. } = &mut self.replica else {
             return out;
         };
+        group.set_safeguards(safeguards);
         match event {
             Event::Receive { from, message } => {
                 group.receive(id(from), (*message).clone(), RING, given, &mut out);
@@ -186,12 +208,18 @@ impl Acting {
             Event::Revive if group.is_free(given, &mut Vec::new()) => {
                 group.revive(Default::default(), &mut out);
             }
-            Event::Write(key) if group.serves() => {
+            Event::Reserve { informs } if may_reserve(group) => {
+                group.take_step(Step::Reserve { node: STOPPED, informs }, &mut out);
+            }
+            Event::PassVote => {
+                group.pass_vote_to(SUCCESSOR, &mut out);
+            }
+            Event::Write(key) if group.serves() && group.takes_writes() => {
                 *entries |= 1 << key;
                 pending.push((group.next_version(), 1 << key));
                 write(group, key, &mut out);
             }
-            Event::Write(_) | Event::Revive => {}
+            Event::Write(_) | Event::Revive | Event::Reserve { .. } => {}
         }
         out
     }
@@ -209,11 +237,12 @@ impl Acting {
                 let told = replica.pending.extract_if(.., |(version, _)| *version <= committed);
                 self.told |= told.fold(0, |told, (_, write)| told | write);
             }
-            Effect::Deposed => replica.pending.clear(),
+            Effect::Deposed | Effect::Abandon => replica.pending.clear(),
             Effect::Void => (replica.entries, replica.aside) = (0, 0),
             Effect::Drop => {
+                let once_held = !replica.group.as_ref().is_some_and(Group::has_never_held);
                 let dropped = replica.group.take().map(|group| (group.era(), group.term()));
-                *replica = Replica { dropped, ..Replica::default() };
+                *replica = Replica { dropped, once_held, ..Replica::default() };
             }
             Effect::Serves | Effect::Follows | Effect::Send { .. } => {}
         }
@@ -223,6 +252,13 @@ impl Acting {
 /// The term of a replica, with the leap into a new era counted as one.
 pub(crate) fn reign(group: &Group) -> Term {
     Term(group.term().0 % REVIVAL_TERMS + group.term().0 / REVIVAL_TERMS)
+}
+
+fn may_reserve(group: &Group) -> bool {
+    let config = group.config();
+    let is_third =
+        config.has_voter(STOPPED) && config.voters.len() == 3 && group.leader() != STOPPED;
+    group.serves() && group.config_committed() && is_third && config.learners.is_empty()
 }
 
 fn records(writes: Writes) -> Records {

@@ -1,6 +1,6 @@
 //! A small world of slots over nodes: its state, and every step that can follow.
 
-use piccolo_ring::group::{Group, Lane};
+use piccolo_ring::group::{Group, Lane, is_placeholder};
 
 use crate::bonds::{self, Epochs};
 use crate::bounds::Bounds;
@@ -25,6 +25,8 @@ pub(crate) struct World {
     /// Nodes that forgot, or never were.
     dead: u8,
     written: u8,
+    /// Whether no write may be acknowledged by one replica.
+    pub(crate) needs_two_voters: bool,
     pub(crate) fault: Option<Fault>,
 }
 
@@ -38,6 +40,8 @@ pub(crate) struct Places {
     pub(crate) led: Leaders,
     /// What clients were told of.
     pub(crate) told: Writes,
+    /// What two replicas have held at once; only kept where that is required.
+    pub(crate) copied: Writes,
     /// The last config that was committed: its version, and a bit for each voter.
     pub(crate) config: (u32, u8),
 }
@@ -85,7 +89,7 @@ impl World {
             if slot < slots {
                 (replicas[0], led[1]) = (first, Some(0));
             }
-            Places { replicas, led, told: 0, config: (0, 0) }
+            Places { replicas, led, told: 0, copied: 0, config: (0, 0) }
         });
         let epochs = [[bonds::FIRST; NODES]; NODES];
         let dead = !0 << nodes;
@@ -96,13 +100,14 @@ impl World {
             left: Budget::ENDLESS,
             dead,
             written: 0,
+            needs_two_voters: false,
             fault: None,
         }
     }
 
     /// From now on only so much may happen.
-    pub(crate) fn begin(&mut self, left: Budget) {
-        (self.left, self.written) = (left, 0);
+    pub(crate) fn begin(&mut self, left: Budget, needs_two_voters: bool) {
+        (self.left, self.written, self.needs_two_voters) = (left, 0, needs_two_voters);
     }
 
     fn lives(&self, node: Node) -> bool {
@@ -240,7 +245,8 @@ impl World {
 
     /// Whether a roll call may say so: most voters have forgotten, and nobody holds more.
     fn may_revive(&self, slot: u8, group: &Group) -> bool {
-        let voters = group.config().voters.iter().filter(|voter| self.lives(node_of(**voter)));
+        let nodes = group.config().voters.iter().filter(|voter| !is_placeholder(**voter));
+        let voters = nodes.filter(|voter| self.lives(node_of(**voter)));
         self.left.revivals > 0
             && voters.count() < group.config().majority()
             && self.replicas().all(|(of, _, other)| of != slot || other.last() <= group.last())
@@ -259,6 +265,7 @@ impl World {
                 }
             };
             add(Event::Resume, false);
+            add(Event::PassVote, false);
             if self.may_revive(slot, group) {
                 add(Event::Revive, false);
                 add(Event::Revive, true);
@@ -278,6 +285,8 @@ impl World {
             }
             add(Event::Open(self.left.snapshots), false);
             add(Event::Walk, false);
+            add(Event::Reserve { informs: false }, false);
+            add(Event::Reserve { informs: true }, false);
             for of in (0..NODES as Node).filter(|of| *of != node && self.lives(*of)) {
                 add(Event::GoOn(of), false);
                 let epoch = self.epochs[usize::from(of)][usize::from(node)];
@@ -286,7 +295,8 @@ impl World {
         }
         for node in (0..NODES as Node).filter(|node| self.lives(*node)) {
             actions.extend((self.left.restarts > 0).then_some(Action::Restart(node)));
-            actions.extend((self.left.deaths > 0).then_some(Action::Die(node)));
+            let may_die = self.left.deaths > 0 && bounds.mortals.contains(&id(node));
+            actions.extend(may_die.then_some(Action::Die(node)));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! One seed: a cluster, its clients, a series of troubles, and what must hold at the end.
 
 mod disks;
+mod restart_and_cut;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub struct Outcome {
     pub calls: usize,
     /// Those of them that were on collections.
     pub calls_on_collections: usize,
+    /// Acknowledged writes for which a second replica was required, and found.
+    pub replicated: usize,
     /// Shared keys: each has a history of its own.
     pub keys: usize,
     /// Histories in which too much happened at once to judge them.
@@ -107,6 +110,7 @@ impl Play {
         begin_all(&mut world, nodes);
         world.settle(60 * SECOND);
         world.checkers.slow = true;
+        world.checkers.replicas.set(copies == 3);
         let hosts: Vec<usize> = (0..=nodes).collect();
         // Half of the seeds, among those with a cluster key and those without.
         world.sharing.has_collections = seed % 4 >= 2;
@@ -150,6 +154,7 @@ impl Play {
         self.world.run(2 * SECOND);
         self.world.settle(120 * SECOND);
         self.world.sharing.slots().into_iter().for_each(|slot| self.world.check_contents(slot));
+        self.world.checkers.replicas.set(self.copies == 3 && self.world.running().len() >= 3);
         self.thin = false;
     }
 
@@ -171,6 +176,7 @@ impl Play {
         match trouble {
             Trouble::Crash => self.crash(victim, others),
             Trouble::Restart => self.restart(victim, others),
+            Trouble::RestartAndCut => self.restart_and_cut(victim, &others),
             Trouble::Join => {
                 self.world.start(idle.unwrap_or(victim), &Begin::Join(others));
                 self.run(0, 6000);
@@ -194,6 +200,9 @@ impl Play {
     }
 
     fn draw(&mut self, may_join: bool) -> Trouble {
+        if self.copies == 3 && self.world.time.chance(0.15) {
+            return Trouble::RestartAndCut;
+        }
         if self.sync.is_some() && self.world.time.chance(0.6) {
             let drawn = Trouble::OF_DISKS.get(self.world.time.below(Trouble::OF_DISKS.len() + 2));
             let bearable = drawn.filter(|drawn| **drawn != Trouble::Loss || self.copies == 3);
@@ -274,6 +283,7 @@ impl Play {
             Ok(crowded) => outcome.crowded = crowded,
             Err(story) => panic!("{story}\n{}", world.describe()),
         }
+        outcome.replicated = world.checkers.replicas.checked;
         outcome.keys = world.sharing.keys();
         outcome.calls = world.sharing.calls();
         outcome.calls_on_collections = world.sharing.calls_on_collections();

@@ -29,6 +29,7 @@ pub fn rows(seeds: Range<u64>, jobs: usize, played: impl Fn(u64) + Sync) -> Vec<
         row("simulated time", format!("{:.1} min", simulated / 60.0)),
         row("calls on shared keys", sum(|outcome| outcome.calls)),
         row("of them on collections", sum(|outcome| outcome.calls_on_collections)),
+        row("writes checked for a second replica", sum(|outcome| outcome.replicated)),
         row("histories", sum(|outcome| outcome.keys)),
         row("too crowded to judge", sum(|outcome| outcome.crowded)),
         row("calls of unknown fate", sum(|outcome| outcome.unknown)),

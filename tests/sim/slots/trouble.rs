@@ -7,6 +7,8 @@ pub enum Trouble {
     Crash,
     /// A process is told to leave, as by SIGTERM, and started again.
     Restart,
+    /// As `Restart`, while another node is cut off before, during or after the stop.
+    RestartAndCut,
     /// A node joins.
     Join,
     /// A process stands still.

@@ -29,6 +29,13 @@ impl Play {
         self.sync == Some(SyncPolicy::Always)
     }
 
+    /// Only `others` stay members. Fewer than three may acknowledge writes on one replica.
+    fn note_departure(&mut self, others: &[usize]) {
+        if others.len() < 3 {
+            self.world.checkers.replicas.set(false);
+        }
+    }
+
     /// The power goes, perhaps while one node is behind, and perhaps again amid the recovery.
     fn power_cuts(&mut self, hit: &[usize], victim: usize, others: &[usize]) {
         if self.syncs_always() && self.world.time.chance(0.4) {
@@ -107,6 +114,7 @@ impl Play {
         self.world.run(4 * SECOND);
         assert!(self.world.served_by().iter().all(Option::is_none), "nobody waits for {victim}");
         if self.world.time.chance(0.7) {
+            self.note_departure(others);
             self.world.remove(others[0], victim).expect("who is missing is dead");
             self.settle();
         }
@@ -120,6 +128,7 @@ impl Play {
     /// The power goes just when a node has left for good, and has taken its disk along.
     fn leave(&mut self, victim: usize, others: &[usize]) {
         self.pace(CALM_MICROS);
+        self.note_departure(others);
         self.world.leave(victim);
         self.world.run_until("the leaver is gone", 60 * SECOND, |world| {
             !world.running().contains(&victim)

@@ -15,7 +15,7 @@ use crate::{SECOND, SEEDS, no_errors, snapshots};
 const FOUNDERS: [usize; 3] = [0, 1, 2];
 
 /// Starts them, and runs until all slots are served. Hardly any gets a copy by the pace.
-fn start_founders(world: &mut World) {
+pub(crate) fn start_founders(world: &mut World) {
     for host in FOUNDERS {
         world.start(host, &Begin::Found(FOUNDERS.into()));
     }
@@ -23,7 +23,7 @@ fn start_founders(world: &mut World) {
     world.run_until("all is served", 30 * SECOND, |world| !world.served_by().contains(&None));
 }
 
-fn set_pace(world: &mut World, steps_per_second: u64) {
+pub(crate) fn set_pace(world: &mut World, steps_per_second: u64) {
     for host in world.running() {
         for desk in &mut world.life(host).shards {
             desk.shard.set_move_budget(MoveBudget { steps_per_second, ..MoveBudget::default() });
@@ -80,14 +80,15 @@ fn what_is_acknowledged_just_after_an_outage_outlives_a_disk() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn a_founder_takes_writes_alone_only_while_its_fellows_are_silent() {
-    for_seeds("a_founder_takes_writes_alone_only_while_its_fellows_are_silent", SEEDS, |seed| {
-        let mut world = World::with_copies(seed, &[1, 2, 1], 3);
-        start_founders(&mut world);
+fn a_founder_takes_writes_alone_only_while_the_other_of_two_is_silent() {
+    let name = "a_founder_takes_writes_alone_only_while_the_other_of_two_is_silent";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = World::with_copies(seed, &[1, 2], 3);
+        (0..2).for_each(|host| world.start(host, &Begin::Found(vec![0, 1])));
+        set_pace(&mut world, 1);
+        world.run_until("all is served", 30 * SECOND, |world| !world.served_by().contains(&None));
         let founder = world.served_by()[0].unwrap();
-        for fellow in FOUNDERS.into_iter().filter(|host| *host != founder) {
-            world.pause(fellow, 4 * SECOND);
-        }
+        world.pause(1 - founder, 4 * SECOND);
         world.checkers.slow = true;
         world.add_busy_clients(2, &[founder], 10);
         world.run(7 * SECOND / 2);
@@ -99,6 +100,26 @@ fn a_founder_takes_writes_alone_only_while_its_fellows_are_silent() {
         world.quiet_clients();
         world.run(3 * SECOND);
         world.overwrite_all(founder);
+        lose(&mut world, founder);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn writes_at_a_founder_wait_while_both_others_are_silent() {
+    for_seeds("writes_at_a_founder_wait_while_both_others_are_silent", SEEDS, |seed| {
+        let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+        start_founders(&mut world);
+        let founder = world.served_by()[0].unwrap();
+        for fellow in FOUNDERS.into_iter().filter(|host| *host != founder) {
+            world.pause(fellow, 3 * SECOND);
+        }
+        world.checkers.slow = true;
+        world.add_busy_clients(2, &[founder], 10);
+        world.run(29 * SECOND / 10);
+        assert!(world.history.registers.iter().all(|register| register.known() == 0));
+        world.quiet_clients();
+        assert!(world.history.registers.iter().any(|register| register.known() > 0));
         lose(&mut world, founder);
     });
 }

@@ -7,6 +7,7 @@ mod collections;
 mod databases;
 mod disks;
 mod followers;
+mod quorum;
 mod timing;
 
 use std::ops::Range;

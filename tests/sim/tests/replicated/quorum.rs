@@ -1,0 +1,222 @@
+//! With three members no write is acknowledged by one replica, a planned restart and one failure
+//! stop no majority, and a slot that may have lost writes is counted and logged.
+
+use piccolo_engine::disk::SyncPolicy;
+use piccolo_engine::node::Keeps;
+use piccolo_engine::shard::MoveBudget;
+use piccolo_gossip::State;
+use piccolo_schema::ids::Slot;
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+use piccolo_sim::world::{World, begin_all};
+
+use crate::beginnings::{set_pace, start_founders};
+use crate::{SECOND, SEEDS, no_errors};
+
+/// A settled cluster of `nodes` on three hosts, with keys that quiet clients have written.
+fn cluster(seed: u64, nodes: usize, has_disks: bool) -> World {
+    let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+    if has_disks {
+        (0..3).for_each(|host| world.give_drive(host, Keeps::Keys, SyncPolicy::Always));
+    }
+    begin_all(&mut world, nodes);
+    world.settle(60 * SECOND);
+    world.add_busy_clients(3, &[0, 1, 2][..nodes], 10);
+    world.run(SECOND);
+    world.quiet_clients();
+    world.checkers.slow = true;
+    world
+}
+
+fn cut_off(world: &mut World, victim: usize) {
+    for other in (0..3).filter(|other| *other != victim) {
+        world.network.cuts.extend([(victim, other), (other, victim)]);
+    }
+}
+
+fn stop(world: &mut World, host: usize) {
+    world.terminate(host);
+    world.run_until("it has stopped", 20 * SECOND, |world| !world.running().contains(&host));
+}
+
+/// Lets new clients write new keys at a host. Returns how many keys got an acknowledgement.
+fn keys_written_at(world: &mut World, host: usize) -> usize {
+    let before = world.history.registers.len();
+    let clients = world.clients.len()..world.clients.len() + 8;
+    world.add_busy_clients(clients.len(), &[host], 4);
+    world.run(4 * SECOND);
+    world.clients[clients].iter_mut().for_each(|client| client.habits.busy = false);
+    world.run(12 * SECOND);
+    world.history.registers[before..].iter().filter(|register| register.low > 0).count()
+}
+
+/// The host dies, and starts again with nothing.
+fn replace(world: &mut World, host: usize) {
+    world.kill(host);
+    if world.hosts[host].drive.is_some() {
+        world.give_drive(host, Keeps::Keys, SyncPolicy::Always);
+    }
+    world.network.cuts.clear();
+    let seeds = world.running();
+    world.start(host, &Begin::Join(seeds));
+}
+
+fn slots_lost(world: &World) -> u64 {
+    let lives = world.hosts.iter().filter_map(|host| host.life.as_ref());
+    lives.flat_map(|life| life.shared.iter()).map(|shared| shared.slots_lost.get()).sum()
+}
+
+fn has_logged_a_loss(world: &World) -> bool {
+    world.said.iter().any(|(_, text)| text.starts_with("DATA LOST"))
+}
+
+/// Host 2 restarts while host 0 is cut off. Hosts 1 and 2 serve, and host 0 is never needed again.
+fn restart_beside_a_cut(seed: u64, has_disks: bool, is_cut_first: bool) {
+    let mut world = cluster(seed, 3, has_disks);
+    if is_cut_first {
+        cut_off(&mut world, 0);
+    }
+    stop(&mut world, 2);
+    cut_off(&mut world, 0);
+    world.start(2, &Begin::Join(vec![0, 1]));
+    world.run_until("the majority serves", 10 * SECOND, |world| world.is_served_without(0));
+    assert_eq!(keys_written_at(&mut world, 0), 0, "the minority acknowledges writes");
+    assert!(keys_written_at(&mut world, 1) > 0);
+    assert_eq!(world.history.errors.iter().find(|(_, host, _)| *host != 0), None);
+    replace(&mut world, 0);
+    world.run(2 * SECOND);
+    world.settle(90 * SECOND);
+    world.quiet_clients();
+    world.audit();
+    assert_eq!(slots_lost(&world), 0, "{}", world.describe());
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_majority_serves_after_a_restart_and_a_cut() {
+    for_seeds("the_majority_serves_after_a_restart_and_a_cut", 0..2, |seed| {
+        restart_beside_a_cut(seed, seed % 2 == 0, false);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_majority_serves_after_a_cut_and_a_restart() {
+    for_seeds("the_majority_serves_after_a_cut_and_a_restart", 0..2, |seed| {
+        restart_beside_a_cut(seed, seed % 2 == 0, true);
+    });
+}
+
+/// The follower that was cut off takes the second new life for the successor.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_replica_that_missed_a_whole_life_of_the_successor_undoes_no_write() {
+    let name = "a_replica_that_missed_a_whole_life_of_the_successor_undoes_no_write";
+    for_seeds(name, 0..2, |seed| {
+        let mut world = cluster(seed, 3, seed % 2 == 0);
+        stop(&mut world, 2);
+        cut_off(&mut world, 0);
+        world.start(2, &Begin::Join(vec![0, 1]));
+        world.run_until("the majority serves", 10 * SECOND, |world| world.is_served_without(0));
+        world.overwrite_all(1);
+        world.kill(2);
+        world.start(2, &Begin::Join(vec![1]));
+        world.run(4 * SECOND);
+        world.network.cuts.retain(|(from, to)| from + to == 1);
+        world.run(10 * SECOND);
+        world.network.cuts.clear();
+        world.settle(90 * SECOND);
+        world.audit();
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_last_of_three_acknowledges_writes_again_when_a_stopped_node_is_back() {
+    let name = "the_last_of_three_acknowledges_writes_again_when_a_stopped_node_is_back";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 3, true);
+        stop(&mut world, 2);
+        stop(&mut world, 1);
+        assert_eq!(keys_written_at(&mut world, 0), 0);
+        world.start(1, &Begin::Join(vec![0]));
+        assert!(keys_written_at(&mut world, 0) > 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_founder_that_is_cut_off_acknowledges_no_write() {
+    for_seeds("a_founder_that_is_cut_off_acknowledges_no_write", 0..2, |seed| {
+        let mut world = World::with_copies(seed, &[1, 2, 1], 3);
+        start_founders(&mut world);
+        let founder = world.served_by()[0].unwrap();
+        cut_off(&mut world, founder);
+        world.checkers.slow = true;
+        assert_eq!(keys_written_at(&mut world, founder), 0);
+    });
+}
+
+/// Hosts 1 and 2 join host 0, and get hardly any slot by the pace of rebalancing.
+fn grow(world: &mut World) {
+    set_pace(world, 1);
+    (1..3).for_each(|host| world.start(host, &Begin::Join(vec![0])));
+    world.run_until("three are alive", 10 * SECOND, |world| {
+        world.life(0).node.members().filter(|member| member.state == State::Alive).count() == 3
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn writes_during_growth_outlive_the_first_node_and_older_keys_are_reported_lost() {
+    let name = "writes_during_growth_outlive_the_first_node_and_older_keys_are_reported_lost";
+    for_seeds(name, 0..2, |seed| {
+        let mut world = cluster(seed, 1, seed % 2 == 0);
+        world.history.forfeit(|_| true);
+        world.history.recover();
+        grow(&mut world);
+        assert!(keys_written_at(&mut world, 0) > 0);
+        no_errors(&world);
+        world.kill(0);
+        world.run_until("it is removed", 60 * SECOND, |world| world.remove(1, 0).is_ok());
+        world.settle(120 * SECOND);
+        world.audit();
+        assert!(slots_lost(&world) > 0, "{}", world.describe());
+        world.run_until("the loss is logged", 6 * SECOND, |world| has_logged_a_loss(world));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_outage_during_growth_is_reported_as_no_loss() {
+    for_seeds("an_outage_during_growth_is_reported_as_no_loss", SEEDS, |seed| {
+        let mut world = cluster(seed, 1, true);
+        grow(&mut world);
+        world.run(SECOND / 2);
+        (0..3).for_each(|host| world.cut_power(host));
+        (0..3).for_each(|host| world.start(host, &Begin::Join(vec![0, 1, 2])));
+        set_pace(&mut world, MoveBudget::STEPS_PER_SECOND);
+        world.run_until("all are ready", 60 * SECOND, |world| {
+            let reasons = [0, 1, 2].map(|host| world.life(host).node.not_ready_because());
+            assert!(!reasons.iter().flatten().any(|why| why.contains("lost")), "{reasons:?}");
+            reasons.iter().all(Option::is_none)
+        });
+        world.audit();
+        assert_eq!(slots_lost(&world), 0, "{}", world.describe());
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_slot_that_goes_on_with_one_copy_of_three_is_counted_and_logged() {
+    for_seeds("a_slot_that_goes_on_with_one_copy_of_three_is_counted_and_logged", 0..2, |seed| {
+        let mut world = cluster(seed, 3, seed % 2 == 0);
+        world.kill(2);
+        replace(&mut world, 1);
+        replace(&mut world, 2);
+        world.run(2 * SECOND);
+        world.settle(90 * SECOND);
+        assert_eq!(slots_lost(&world), u64::from(Slot::COUNT));
+        world.run_until("it is logged", 6 * SECOND, |world| world.has_said(0, "LOST (possibly)"));
+    });
+}
