@@ -42,6 +42,7 @@ use seats::Seats;
 use warnings::Warnings;
 
 pub use action::{NodeAction, Stop};
+pub use departure::Departure;
 pub use observed::Observed;
 pub use progress::{Moved, Progress, ToMove};
 pub use register::Keeps;
@@ -94,6 +95,8 @@ pub struct Node {
     ticked: Moment,
     stale: bool,
     leaving: bool,
+    /// The process is to exit even if no other member can take its slots.
+    stopping: bool,
     /// Since when everything is moved out.
     empty_since: Option<Moment>,
     stopped: bool,
@@ -128,6 +131,7 @@ impl Node {
             ticked: now,
             stale: true,
             leaving: false,
+            stopping: false,
             empty_since: None,
             stopped: false,
             observed: Observed::default(),

@@ -43,6 +43,25 @@ fn a_stopped_node_is_not_awaited_after_its_grace_and_can_be_removed() {
     assert_eq!(a.running().printed().matches("a is ready for clients").count(), 1);
 }
 
+/// `--drain 0` would end the node at once if it limited the leave.
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_leave_is_not_limited_by_drain_and_outlasts_the_command() {
+    let [a, b] = pair("--drain=0");
+    let leave = |flags: &[&str]| {
+        let mut command = Command::new(piccolo());
+        command.arg("leave").args(flags).arg(format!("--admin={}", b.admin.0));
+        command
+    };
+    a.running().signal("STOP");
+    let (status, said) = run(&mut leave(&["--wait=1"]));
+    assert!(status.code() == Some(1) && said.contains("it goes on by itself"), "{said}");
+    assert_eq!(b.connect().call(&["PING"]).error(), None, "it takes new clients");
+    a.running().signal("CONT");
+    let said = run_well(&mut leave(&[]));
+    assert!(said.starts_with("b: ") && said.ends_with("b has left\n"), "{said}");
+}
+
 /// Longer than the default of 5 s: a slow machine can only add to the wait.
 #[test]
 #[ignore = "needs an optimized build"]

@@ -116,7 +116,12 @@ fn show(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) -> Opti
         }
         "/v1/cluster/ring/locate" => locate(query, status),
         "/v1/cluster/slots" => json(ok, &status.slots),
-        "/v1/node" => node(status),
+        "/v1/node" => {
+            if query == Some(WATCH_LEAVE) {
+                view.note_watcher(status);
+            }
+            node(status)
+        }
         "/v1/node/slowlog" => json(ok, &metrics.slowlog()),
         _ => return None,
     })
@@ -197,6 +202,9 @@ const NO_CLUSTER: &str = "this node is in no cluster yet, and holds nothing: to 
 const NO_COMPANY: &str = "no other member is there to take the keys: ask again once one is alive \
                           (see `piccolo members`); to end this node and lose what it holds, stop \
                           the process (SIGTERM); only a --data-dir keeps it";
+
+/// Query of `GET /v1/node` that delays the exit of a leaving node until the outcome is read.
+pub(crate) const WATCH_LEAVE: &str = "watch=leave";
 
 /// Query that removes a member though this node sees no majority.
 pub(crate) const FORCE: &str = "force=true";

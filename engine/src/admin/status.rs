@@ -3,6 +3,8 @@
 use piccolo_gossip::Load;
 use serde::{Deserialize, Serialize};
 
+use crate::node::Departure;
+
 /// One node, and the cluster as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
@@ -28,6 +30,9 @@ pub struct Status {
     pub founding: Option<Founding>,
     /// Whether it is on its way out.
     pub leaving: bool,
+    /// How far it is with that; none from a version that does not tell it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub departure: Option<Departure>,
     /// Whether it sees more than half of all members that count: if not, the others may serve on
     /// without it.
     pub majority: bool,

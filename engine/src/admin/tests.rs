@@ -66,6 +66,7 @@ pub(super) fn status() -> Status {
         foreign_seed: None,
         founding: None,
         leaving: false,
+        departure: None,
         members: vec![member("anna", MemberState::Alive), member("ben", MemberState::Alive)],
         ring: vec![owned(0, 8191, "anna"), owned(8192, 16383, "ben")],
         ring_digest: "d1".into(),

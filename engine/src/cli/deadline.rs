@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+/// A century: `Instant` overflows on the longest times that a flag can name.
+const PATIENCE_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+
 /// A point in time after which waiting is over.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Deadline(Instant);
@@ -13,7 +16,7 @@ impl Deadline {
         reason = "a command of a person waits in real time; no node runs this"
     )]
     pub(super) fn after(patience: Duration) -> Self {
-        Self(Instant::now() + patience)
+        Self(Instant::now() + patience.min(PATIENCE_MAX))
     }
 
     /// What is left; none if it has passed.

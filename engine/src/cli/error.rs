@@ -84,6 +84,42 @@ pub enum CliError {
         /// Slots that it led when it was last seen.
         slots: u32,
     },
+    /// The node was stopped before its leave was complete, and the cluster expects it back.
+    #[error(
+        "{name} was stopped before it had left, and stays a member{}: keep its data, start it \
+         again, and repeat `piccolo leave`",
+        unconfirmed(*slots)
+    )]
+    StaysMember {
+        /// Name of the node.
+        name: String,
+        /// Slots that it still held.
+        slots: u32,
+    },
+    /// The node left without some of its replicas being replaced first. No key is lost.
+    #[error(
+        "{name} was stopped before its replicas of {} were replaced; other members hold the \
+         keys (see `piccolo status` at one of them)",
+        counted(*slots as usize, "slot", "slots")
+    )]
+    LeftEarly {
+        /// Name of the node.
+        name: String,
+        /// Slots that it still held.
+        slots: u32,
+    },
+    /// The node exited or stopped answering without telling the outcome of its leave.
+    #[error(
+        "{name} no longer answers, and is not known to have left{}: keep its data, and see \
+         `piccolo members` at another node",
+        unconfirmed(*slots)
+    )]
+    LeaveUnconfirmed {
+        /// Name of the node.
+        name: String,
+        /// Slots that it held when it was last seen.
+        slots: u32,
+    },
     /// The member that was to be removed answers again.
     #[error("{name} is not removed: it has come back just now")]
     CameBack {
@@ -208,6 +244,13 @@ pub enum CliError {
 /// Who is likely to have the port that this flag names.
 fn holder(flag: &str) -> &'static str {
     if flag == "rest-port" { "a web server" } else { "another Redis or Piccolo" }
+}
+
+fn unconfirmed(slots: u32) -> String {
+    match slots {
+        0 => String::new(),
+        _ => format!(" ({} not handed over)", counted(slots as usize, "slot was", "slots were")),
+    }
 }
 
 fn last_words(spoke: bool) -> &'static str {

@@ -1,5 +1,7 @@
 //! `piccolo leave`: makes a node hand over its keys and go.
 
+mod progress;
+
 use std::io::Write;
 use std::time::Duration;
 
@@ -8,11 +10,15 @@ use clap::Args;
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
 use super::{AskFlags, Output, http, terminal, write_json};
-use crate::admin::status::Status;
-use crate::plural::counted;
+use crate::admin::routes::WATCH_LEAVE;
+use crate::admin::status::{MemberState, Status};
+use progress::Progress;
 
 /// How often the node is asked how far it is.
 const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// Time without an answer after which the node counts as gone: a failed machine closes no port.
+const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// Whom to send away, and how long to watch.
 #[derive(Args, Debug, Clone)]
@@ -20,8 +26,8 @@ pub struct LeaveFlags {
     /// Whom to send away.
     #[command(flatten)]
     pub ask: AskFlags,
-    /// Seconds to watch it go; it goes on by itself after that
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    /// Exit with 1 after so many seconds; the leave goes on [default: no limit]
+    #[arg(long, value_name = "SECONDS", default_value_t = u64::MAX, hide_default_value = true)]
     pub wait: u64,
     /// Do not ask; without this or --admin, a person at a terminal is asked first
     #[arg(long)]
@@ -32,14 +38,13 @@ pub struct LeaveFlags {
 ///
 /// # Errors
 ///
-/// If the node cannot be asked or refuses, if it has not gone in time or took slots along, or if
-/// the answer cannot be written.
+/// If the node cannot be asked or refuses, if it has not left in time, if it ended before its leave
+/// was complete, or if the answer cannot be written.
 pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = &flags.ask.admin;
     if admin.are_several() {
         return Err(CliError::SeveralToLeave);
     }
-    let table = flags.ask.output == Output::Table;
     let mut status: Status = http::get(admin, "/v1/node", http::PATIENCE)?;
     if !flags.yes && !admin.are_on_command_line() && terminal::has_person(flags.ask.output) {
         let (name, address) = (&status.name, admin.current());
@@ -47,49 +52,92 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
         terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
     }
     http::post(admin, "/v1/node/leave", http::PATIENCE)?;
-    let deadline = Deadline::after(Duration::from_secs(flags.wait));
-    let mut told = None;
-    while deadline.left().is_some() {
-        match http::get::<Status>(admin, "/v1/node", http::PATIENCE) {
-            Ok(now) if now.id != status.id || has_left(&now) => return gone(flags, &status, out),
-            Ok(now) => status = now,
-            Err(CliError::Unreachable { closed: true, .. }) => return gone(flags, &status, out),
-            // Busy moving: it may answer next time. Or it took the connection and ended before it
-            // read: then nobody will be there.
-            Err(CliError::Unreachable { .. } | CliError::NotANode { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        let slots = status.slots_led();
-        if table && told != Some(slots) {
-            told = Some(slots);
-            writeln!(
-                out,
-                "{}: {} to hand over",
-                status.name,
-                counted(slots as usize, "slot", "slots")
-            )
-            .and_then(|()| out.flush())
-            .map_err(CliError::Output)?;
-        }
-        pause(ASK_EVERY);
-    }
-    let slots = status.slots_led();
-    Err(CliError::StillLeaving { name: status.name, slots, seconds: flags.wait })
-}
-
-fn has_left(status: &Status) -> bool {
-    let own = status.members.iter().find(|member| member.name == status.name);
-    own.is_some_and(|member| member.state.has_gone())
-}
-
-/// A node that handed everything over shows that for a while before it goes.
-fn gone(flags: &LeaveFlags, status: &Status, out: &mut dyn Write) -> Result<(), CliError> {
-    let slots = status.slots_led();
-    if slots > 0 {
-        return Err(CliError::NotHandedOver { name: status.name.clone(), slots });
-    }
+    let mut progress = Progress::new(terminal::is_capable());
+    let watched = watch(flags, &mut status, &mut progress, out);
+    progress.clear(out).map_err(CliError::Output)?;
+    watched?;
+    outcome(&status)?;
     match flags.ask.output {
         Output::Json => write_json(out, &serde_json::json!({ "left": status.name })),
         Output::Table => writeln!(out, "{} has left", status.name).map_err(CliError::Output),
     }
 }
+
+/// Polls the node until it has finished or is gone. `status` is then the last that it sent.
+fn watch(
+    flags: &LeaveFlags,
+    status: &mut Status,
+    progress: &mut Progress,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let path = format!("/v1/node?{WATCH_LEAVE}");
+    let deadline = Deadline::after(Duration::from_secs(flags.wait));
+    let mut silence = Deadline::after(SILENCE_MAX);
+    while deadline.left().is_some() {
+        match http::get::<Status>(&flags.ask.admin, &path, http::PATIENCE) {
+            Ok(now) if now.id != status.id => return Ok(()),
+            Ok(now) => (*status, silence) = (now, Deadline::after(SILENCE_MAX)),
+            Err(CliError::Unreachable { closed: true, .. }) => return Ok(()),
+            // Busy moving: it may answer next time. Or it took the connection and ended before it
+            // read: then nobody will be there.
+            Err(CliError::Unreachable { .. } | CliError::NotANode { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        if has_finished(status) {
+            return Ok(());
+        }
+        if silence.left().is_none() {
+            return Err(unconfirmed(status));
+        }
+        if flags.ask.output == Output::Table {
+            progress.show(status, out).map_err(CliError::Output)?;
+        }
+        pause(ASK_EVERY);
+    }
+    let (name, slots) = (status.name.clone(), slots_left(status));
+    Err(CliError::StillLeaving { name, slots, seconds: flags.wait })
+}
+
+/// Earlier versions tell only the slots that they lead.
+fn slots_left(status: &Status) -> u32 {
+    status.departure.as_ref().map_or_else(|| status.slots_led(), |departure| departure.slots_left)
+}
+
+fn own_state(status: &Status) -> Option<MemberState> {
+    status.members.iter().find(|member| member.name == status.name).map(|member| member.state)
+}
+
+fn has_finished(status: &Status) -> bool {
+    match &status.departure {
+        Some(departure) => departure.finished,
+        None => own_state(status).is_some_and(MemberState::has_gone),
+    }
+}
+
+fn unconfirmed(status: &Status) -> CliError {
+    CliError::LeaveUnconfirmed { name: status.name.clone(), slots: slots_left(status) }
+}
+
+/// Judges the last status of a node that has finished or is gone.
+fn outcome(status: &Status) -> Result<(), CliError> {
+    let (name, slots) = (status.name.clone(), slots_left(status));
+    Err(match &status.departure {
+        Some(departure) if !departure.finished => unconfirmed(status),
+        Some(departure) if departure.stays_member => CliError::StaysMember { name, slots },
+        Some(_) if slots == 0 => return Ok(()),
+        Some(departure) => match departure.slots_without_other_replica {
+            0 => CliError::LeftEarly { name, slots },
+            slots => CliError::NotHandedOver { name, slots },
+        },
+        // An earlier version may exit before its last state is read.
+        None if own_state(status) == Some(MemberState::Stopped) => {
+            CliError::StaysMember { name, slots }
+        }
+        None if slots == 0 => return Ok(()),
+        None if status.disk.is_some() => unconfirmed(status),
+        None => CliError::NotHandedOver { name, slots },
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -159,7 +159,7 @@ pub struct Settings {
     /// Pin shards to cores: auto, off, or a list such as 0,2,4 [default: auto]
     #[arg(long, help_heading = PROCESS, env = "PICCOLO_PIN", value_name = "auto|off|LIST")]
     pub pin: Option<Pin>,
-    /// Seconds that stopping may take [default: 30]
+    /// Seconds that stopping by SIGTERM may take [default: 30]
     #[arg(long, help_heading = PROCESS, env = "PICCOLO_DRAIN", value_name = "SECONDS",
           value_parser = whole::<u64>("seconds without a unit, from 0 to 3600, such as 30"))]
     pub drain: Option<u64>,

@@ -45,6 +45,9 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Time that the last replies to clients have to get out.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
+/// Extra time that a node which has left waits for `piccolo leave` to read the outcome.
+const WATCHER_WAIT: Duration = Duration::from_secs(8);
+
 /// The reactor of a node; its thread is the process's first.
 #[derive(Debug)]
 pub(super) struct Reactor {
@@ -332,11 +335,15 @@ impl Reactor {
 
     fn stop_now(&mut self, now: Moment) -> Option<Stop> {
         if self.drain_until.is_some_and(|until| until <= now) && self.stop.is_none() {
-            log::info!("the time for leaving is over (--drain)");
+            log::info!("the time for stopping is over (--drain)");
             self.node.abandon(now);
             self.act(now);
         }
         let until = self.stop_at?;
+        let extra = if self.drain_until.is_none() { WATCHER_WAIT } else { Duration::ZERO };
+        if self.view.is_departure_watched() && now < until + extra {
+            return None;
+        }
         // Gossip's good-bye needs no time, but the shards' counts are a moment old.
         let over = until <= now || (self.connections() == 0 && until + LOOK <= now + LAST_WORDS);
         if over { self.stop.take() } else { None }

@@ -185,6 +185,7 @@ pub(super) fn status(
         foreign_seed: node.foreign_seed().map(|seed| seed.to_string()),
         founding: node.founders().map(|(expected, found)| Founding { expected, found }),
         leaving: node.leaving(),
+        departure: node.departure(),
         majority: node.sees_majority(),
         members: node
             .members()

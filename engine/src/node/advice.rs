@@ -79,8 +79,8 @@ pub(super) fn awaited(names: &[String]) -> String {
 /// This node was to leave for good, and has copies of so many slots left.
 pub(super) fn stays_expected(held: usize) -> String {
     format!(
-        "{} not known to be on another disk, so this node stays a member: start it again, and let \
-         it leave with a longer --drain",
+        "{} not known to be on another disk, so this node stays a member: start it again, and \
+         repeat `piccolo leave`",
         counted(held, "slot is", "slots are")
     )
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
+use serde::{Deserialize, Serialize};
 
 use super::{Keeps, Node, NodeAction, Observed, Stop, advice};
 use crate::plural::counted;
@@ -17,20 +18,59 @@ const FAREWELL: Duration = Duration::from_secs(2);
 /// asked it to leave to see that it holds nothing any more.
 const GLANCE: Duration = Duration::from_millis(500);
 
+/// Why a leave makes no progress.
+const NO_TAKER: &str = "no other member is alive to take the slots: start one";
+
+/// How far a node is with leaving or stopping.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Departure {
+    /// Slots that the node still holds, or that no other disk is known to have.
+    pub slots_left: u32,
+    /// Slots of which the node holds the only replica.
+    pub slots_without_other_replica: u32,
+    /// Whether the node remains a member, so that the cluster expects it to restart.
+    pub stays_member: bool,
+    /// Whether the other fields are final: the process is about to exit.
+    pub finished: bool,
+    /// What an operator has to fix before the slots can move.
+    pub blocked_because: Option<String>,
+}
+
 impl Node {
     /// Begins to give away what this node does, to stop when that is done. `returns`: it will be
     /// started anew soon, so that nobody takes its place on the ring before the grace is over, and
-    /// no copies are made elsewhere, but of what only this node has.
+    /// no copies are made elsewhere, but of what only this node has. Otherwise the node serves
+    /// until other members hold all its slots, however long that takes.
     pub fn leave(&mut self, now: Moment, returns: bool) {
+        self.stopping |= returns;
         self.gossip.leave(now, returns);
         if !std::mem::replace(&mut self.leaving, true) {
             self.stale = true;
             self.pump(now);
             // Who is not in a cluster, or alone in it, has nowhere to move anything.
-            if !self.gossip.cluster().is_some() || self.nobody_is_left() {
+            if !self.gossip.cluster().is_some() || (self.stopping && self.nobody_is_left()) {
                 self.depart_alone(now);
             }
         }
+    }
+
+    /// How far the node is, once it was asked to leave or stop.
+    pub fn departure(&self) -> Option<Departure> {
+        let Observed { replicas, shelved, sole, .. } = self.observed;
+        self.leaving.then(|| Departure {
+            slots_left: (replicas + shelved) as u32,
+            slots_without_other_replica: sole as u32,
+            stays_member: self.gossip.me().returns,
+            finished: self.stopped,
+            blocked_because: self.leave_blocked_because(),
+        })
+    }
+
+    fn leave_blocked_because(&self) -> Option<String> {
+        if self.stopped || self.observed.replicas + self.observed.shelved == 0 {
+            return None;
+        }
+        self.nobody_is_left().then(|| NO_TAKER.to_owned())
     }
 
     /// Gives up moving slots away: the time for it is over. Says good-bye all the same, so that
@@ -47,10 +87,18 @@ impl Node {
 
     /// Departs if it is leaving and has nothing left to wait for.
     pub(super) fn depart_if_done(&mut self, now: Moment) {
-        if self.leaving && self.farewell_over(now) {
+        if !self.leaving {
+            return;
+        }
+        if self.farewell_over(now) {
             self.depart(now);
-        } else if self.leaving && self.nobody_is_left() {
+        } else if self.stopping && self.nobody_is_left() {
             self.depart_alone(now);
+        } else if let Some(reason) = self.leave_blocked_because()
+            && self.warnings.blocked_leave_is_due(now)
+        {
+            let text = format!("this node cannot leave yet, and keeps serving: {reason}");
+            self.actions.push_back(NodeAction::Warn(text));
         }
     }
 

@@ -29,6 +29,7 @@ pub(super) struct Warnings {
     foreign_seed: Option<(SocketAddr, Moment)>,
     two_clusters: Seldom,
     unheard: Seldom,
+    blocked_leave: Seldom,
 }
 
 impl Warnings {
@@ -41,6 +42,7 @@ impl Warnings {
             foreign_seed: None,
             two_clusters: Seldom::default(),
             unheard: Seldom::default(),
+            blocked_leave: Seldom::default(),
         }
     }
 
@@ -80,6 +82,11 @@ impl Warnings {
     /// Whether to say that another cluster has a member or a seed of this one.
     pub(super) fn two_clusters_are_due(&mut self, now: Moment) -> bool {
         self.two_clusters.may(now)
+    }
+
+    /// Whether to say that a leave makes no progress.
+    pub(super) fn blocked_leave_is_due(&mut self, now: Moment) -> bool {
+        self.blocked_leave.may(now)
     }
 
     /// Whether to say that no member answers.

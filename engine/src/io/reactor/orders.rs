@@ -18,7 +18,7 @@ impl Reactor {
         let again = |at| now.since(at) < ONE_STOP;
         if self.signals.stops() > 0 && !self.told_to_stop.is_some_and(again) {
             self.told_to_stop = Some(now);
-            self.begin_to_leave(now, true);
+            self.begin_to_stop(now);
         }
     }
 
@@ -40,26 +40,35 @@ impl Reactor {
         }
     }
 
-    /// Once: moves everything away and stops when that is done. Twice: stops now.
-    fn begin_to_leave(&mut self, now: Moment, returns: bool) {
+    /// Moves all slots away, without a time limit.
+    fn begin_to_leave(&mut self, now: Moment) {
+        if !self.node.leaving() {
+            log::info!("leaving the cluster: this node serves until other members hold its slots");
+        }
+        self.node.leave(now, false);
+    }
+
+    /// Once: stops within `--drain`, also in the middle of a leave. Twice: stops now.
+    fn begin_to_stop(&mut self, now: Moment) {
+        let was_leaving = self.node.leaving();
         if self.drain_until.is_none() {
-            self.node.leave(now, returns);
+            self.node.leave(now, true);
         }
         if self.drain_until.is_some() || self.drain.is_zero() {
             log::warn!("stopping at once");
             self.node.abandon(now);
             self.act(now);
             self.stop = Some(Stop::Left);
-            self.stop_at = Some(now);
+            (self.stop_at, self.drain_until) = (Some(now), Some(now));
             return;
         }
         let seconds = self.drain.as_secs();
         if self.wiring.log.is_some() && self.node.members().count() == 1 {
             log::info!("stopping once all is on disk");
-        } else if returns {
-            log::info!("stopping to be started anew: others lead its slots within {seconds} s");
+        } else if was_leaving {
+            log::info!("stopping during a leave: slots move away for at most {seconds} s more");
         } else {
-            log::info!("leaving for good: slots move away for at most {seconds} s");
+            log::info!("stopping to be started anew: others lead its slots within {seconds} s");
         }
         let last_words = LAST_WORDS.min(self.drain / 2);
         self.drain_until = Some(now + self.drain.saturating_sub(last_words));
@@ -69,10 +78,9 @@ impl Reactor {
     pub(super) fn take_orders(&mut self, now: Moment) {
         while let Some(request) = self.requests.pop() {
             match request {
-                AdminRequest::Leave if self.drain_until.is_some() => self.node.leave(now, false),
-                AdminRequest::Leave => self.begin_to_leave(now, false),
+                AdminRequest::Leave => self.begin_to_leave(now),
                 AdminRequest::Stop if self.drain_until.is_some() => {}
-                AdminRequest::Stop => self.begin_to_leave(now, true),
+                AdminRequest::Stop => self.begin_to_stop(now),
                 AdminRequest::Remove(name) => self.remove(now, &name),
                 AdminRequest::Recover(names) => {
                     for name in names {
