@@ -70,6 +70,11 @@ struct Report {
   databases @22 :List(UInt64); # of each whole one with keys that it leads: number less 16, keys,
                            # bytes
   lasting @23 :UInt64;     # bytes of `memory` that are never evicted
+  underReplicated @24 :UInt16; # those of `short` that are known to lack a complete replica
+  # Each list names up to 8 members by the upper 32 bits of their ids, with the lowest bit set.
+  behind @25 :List(UInt32); # their replica of a slot led here is incomplete or out of reach
+  noTcp @26 :List(UInt32);  # the sender cannot open a link to them, though they run
+  noUdp @27 :List(UInt32);  # they answer no heartbeat of the sender, though they run
 }
 
 struct Support {

@@ -7,12 +7,16 @@ mod action;
 mod advice;
 mod ailment;
 mod departure;
+mod failovers;
+mod links;
 mod lives;
 mod majority;
 mod observed;
 mod progress;
 mod readiness;
 mod register;
+mod replay;
+mod replication_log;
 mod reports;
 mod review;
 mod seats;
@@ -34,9 +38,13 @@ use crate::shard::{Calls, Control, Members, Wish};
 use crate::support::{Bonds, Heartbeat, Heartbeats};
 
 use ailment::Ailment;
+use failovers::Failovers;
+use links::Links;
 use lives::Lives;
 use majority::Majority;
 use register::Register;
+use replay::Replays;
+use replication_log::ReplicationLog;
 use reports::Reports;
 use seats::Seats;
 use warnings::Warnings;
@@ -104,6 +112,12 @@ pub struct Node {
     reports: Reports,
     register: Register,
     ailment: Ailment,
+    links: Links,
+    replays: Replays,
+    failovers: Failovers,
+    replication_log: ReplicationLog,
+    /// Since when some slot that is followed here has had a leader out of reach.
+    leaderless_since: Option<Moment>,
 }
 
 impl Node {
@@ -138,6 +152,11 @@ impl Node {
             reports: Reports::default(),
             register: Register::default(),
             ailment: Ailment::default(),
+            links: Links::default(),
+            replays: Replays::default(),
+            failovers: Failovers::default(),
+            replication_log: ReplicationLog::default(),
+            leaderless_since: None,
         }
     }
 
@@ -247,6 +266,8 @@ impl Node {
     /// Tells what the shards have come to.
     pub fn observe(&mut self, now: Moment, observed: Observed) {
         self.observed = observed;
+        self.leaderless_since =
+            (observed.leaderless > 0).then(|| self.leaderless_since.unwrap_or(now));
         self.register.is_resuming &= observed.unrouted > 0;
         self.observe_disk(now);
         let inside = self.gossip.cluster().is_some() && !self.leaving;
@@ -343,10 +364,11 @@ impl Node {
                         State::Left => "has left".to_owned(),
                         state => format!("is {}", state.word()),
                     };
-                    self.actions.push_back(NodeAction::Say(format!(
-                        "{} ({}, node {}) {how}",
-                        member.name, member.peer, member.id
-                    )));
+                    let text =
+                        format!("{} ({}, node {}) {how}", member.name, member.peer, member.id);
+                    let has_died = member.state == State::Dead && was.is_some_and(State::is_live);
+                    let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
+                    self.actions.push_back(level(text));
                 }
                 self.stale = true;
             }
@@ -366,6 +388,7 @@ impl Node {
                     self.actions.push_back(NodeAction::Control(news));
                 }
             }
+            Event::Replaying { former } => self.hear_of_replay(now, former),
             Event::CreateRefused { by } => {
                 self.actions.push_back(NodeAction::Stop(Stop::CreateRefused { by }));
             }

@@ -62,6 +62,12 @@ pub enum Event {
         /// Under which epoch; zero if it was not asked for support.
         epoch: u64,
     },
+    /// A member was restarted and replays its WAL; its new life joins afterwards. Comes again and
+    /// again until then.
+    Replaying {
+        /// The id under which the member is still listed.
+        former: NodeId,
+    },
     /// A seed answered `--create` as a member of a cluster, and a second one must not come
     /// about. The core has stopped; the process should exit with 2.
     CreateRefused {

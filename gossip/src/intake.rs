@@ -144,6 +144,7 @@ impl Gossip {
             Body::Join(_) | Body::Refuse(_) | Body::Claimed(_) => return Err(Reject::NoCluster),
             _ => {}
         }
+        self.note_replay(&message);
         let source = match message.body {
             Body::Table | Body::Welcome => Source::Table,
             _ => Source::News,

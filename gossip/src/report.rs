@@ -3,6 +3,8 @@
 use piccolo_schema::database::Database;
 use piccolo_schema::gossip_capnp::report;
 
+use crate::short_ids::ShortIds;
+
 /// How a node is, for operators, who may ask any node about all of them. The core carries it, and
 /// decides nothing by it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -48,6 +50,15 @@ pub struct Report {
     pub databases: [(u64, u64); Database::OF_EACH_KIND],
     /// Bytes of `memory` that are never evicted.
     pub lasting: u64,
+    /// Slots of `short` that are known to lack a complete replica; in the others a follower is only
+    /// slow to answer. Zero from a version that does not tell them apart.
+    pub under_replicated: u16,
+    /// Members whose replica of a slot led here is incomplete or out of reach.
+    pub behind: ShortIds,
+    /// Members that run, and to which the node cannot open a link.
+    pub no_tcp: ShortIds,
+    /// Members that run, and answer none of its heartbeats.
+    pub no_udp: ShortIds,
 }
 
 /// What clients asked of a node in the last second.
@@ -101,6 +112,10 @@ impl Report {
             to.set_connections(load.connections);
         }
         to.set_lasting(self.lasting);
+        to.set_under_replicated(self.under_replicated);
+        self.behind.write(|count| to.reborrow().init_behind(count));
+        self.no_tcp.write(|count| to.reborrow().init_no_tcp(count));
+        self.no_udp.write(|count| to.reborrow().init_no_udp(count));
         let led = (0..).zip(self.databases).filter(|(_, (keys, _))| *keys > 0);
         let numbers: Vec<u64> = led.flat_map(|(at, (keys, bytes))| [at, keys, bytes]).collect();
         if !numbers.is_empty() {
@@ -119,6 +134,10 @@ impl Report {
             pauses: from.get_pauses(),
             databases,
             lasting: from.get_lasting(),
+            under_replicated: from.get_under_replicated(),
+            behind: ShortIds::read(from.get_behind()),
+            no_tcp: ShortIds::read(from.get_no_tcp()),
+            no_udp: ShortIds::read(from.get_no_udp()),
             ready: from.get_ready(),
             ails: from.get_ails(),
             led: from.get_led(),
@@ -147,10 +166,13 @@ impl Report {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use piccolo_schema::ids::NodeId;
+
     use super::{Load, Report};
 
     /// One in which every number is as long as can be.
     pub(crate) fn full_report() -> Report {
+        let ids = |first: u128| (first..first + 8).map(|at| NodeId(!(at << 100))).collect();
         Report {
             pauses: u32::MAX,
             ready: true,
@@ -171,6 +193,10 @@ pub(crate) mod tests {
             disk_trouble: u8::MAX,
             databases: [(u64::MAX, u64::MAX - 1); _],
             lasting: u64::MAX,
+            under_replicated: u16::MAX,
+            behind: ids(0),
+            no_tcp: ids(8),
+            no_udp: ids(16),
             load: Some(Load {
                 commands_per_second: u32::MAX,
                 p50_micros: u32::MAX - 1,

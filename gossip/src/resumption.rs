@@ -11,6 +11,7 @@ use crate::action::{Event, Fatal};
 use crate::gossip::{Gossip, Phase};
 use crate::member::{Member, State, UNKNOWN_PORT};
 use crate::message::{Body, Message, Refusal};
+use crate::report::Report;
 use crate::roster::{Fate, Listed, Resumption, Roster};
 use crate::timers::{Timer, Timers};
 
@@ -45,6 +46,32 @@ impl Gossip {
         self.timers = Timers::new();
         self.timers.set(Timer::Join, now);
         self.resumption = Some(Resumption { roster, since: None });
+    }
+
+    /// Tells the members of the last life that this node replays its WAL, during which it must not
+    /// be [advanced](Self::advance). The datagram is a heartbeat of an unknown id, which versions
+    /// without [`Event::Replaying`] ignore.
+    pub fn announce_replay(&mut self, now: Moment) {
+        let Some(cluster) = self.resumption.as_ref().map(|way| way.roster.cluster) else { return };
+        let addresses: Vec<SocketAddr> = self.former_addresses().collect();
+        let own = std::mem::replace(&mut self.cluster, cluster);
+        for address in addresses {
+            let report = Report { loading: true, ..Report::default() };
+            let body = Body::Heartbeat { sent: now, asks: false, report };
+            self.send(address, NodeId::NONE, body, Vec::new());
+        }
+        self.cluster = own;
+    }
+
+    /// Passes on an [announcement](Self::announce_replay), if the message is one.
+    pub(crate) fn note_replay(&mut self, message: &Message) {
+        if let Body::Heartbeat { report: Report { loading: true, .. }, .. } = message.body
+            && let Some(known) = self.table.get(&message.from_name)
+            && known.id != message.from
+            && known.is_expected()
+        {
+            self.event(Event::Replaying { former: known.id });
+        }
     }
 
     /// Where the members of the last life were.

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
-use super::status::{
-    DiskStatus, Founding, MemberState, MemberStatus, MovesHealth, NodeHealth, Status,
-};
+use super::status::{DiskStatus, Founding, LinkDown, MemberState, MovesHealth, NodeHealth, Status};
 
 /// What `GET /v1/cluster/moves` answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +46,9 @@ pub struct ClusterReply {
     pub slots_without_leader: u32,
     /// Slots whose leader is dead or gone.
     pub slots_led_by_the_dead: u32,
+    /// Slots whose leader this node does not reach, and that no other node is known to have taken.
+    #[serde(default)]
+    pub slots_out_of_reach: u32,
     /// Slots that are served and have fewer live copies than asked for.
     pub slots_short_of_copies: u32,
     /// Slots that have copies, but no majority of them.
@@ -56,6 +57,12 @@ pub struct ClusterReply {
     pub moves: MovesReply,
     /// How each node is that answers.
     pub nodes: Vec<NodeHealth>,
+    /// Names of the live members that this node does not reach at present.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
+    /// Links between running members that have been down for some seconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links_down: Vec<LinkDown>,
     /// The data directory of the node that tells this, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,
@@ -66,13 +73,18 @@ impl ClusterReply {
     pub fn of(status: &Status) -> Self {
         let count = |state| status.members.iter().filter(|member| member.state == state).count();
         // Of one that does not answer others may lead the slots by now.
-        let silent = |node: &NodeHealth| {
-            let is_it = |member: &&MemberStatus| member.name == node.name;
-            let state = status.members.iter().find(is_it).map(|member| member.state);
-            matches!(state, Some(MemberState::Suspect | MemberState::Dead))
-        };
-        let nodes: Vec<NodeHealth> =
-            status.nodes.iter().filter(|node| !silent(node)).cloned().collect();
+        let silent =
+            [MemberState::Suspect.names(&status.members), status.unreachable.clone()].concat();
+        let dead = MemberState::Dead.names(&status.members);
+        let answers =
+            |node: &&NodeHealth| !silent.contains(&node.name) && !dead.contains(&node.name);
+        let nodes: Vec<NodeHealth> = status.nodes.iter().filter(answers).cloned().collect();
+        let is_out_of_reach =
+            |leader: Option<&String>| leader.is_some_and(|it| silent.contains(it));
+        let not_led = u32::from(Slot::COUNT) - slots_of(&nodes, |node| node.slots_led);
+        // A node whose links are down has no quorum in slots that the others serve.
+        let is_partitioned = !status.links_down.is_empty();
+        let stranded = slots_of(&nodes, |node| node.slots_without_majority);
         Self {
             cluster: status.cluster.clone(),
             seen_by: status.name.clone(),
@@ -88,19 +100,26 @@ impl ClusterReply {
             copies: status.copies,
             slots_without_leader: status.slots_of(|leader| leader.is_none()),
             slots_led_by_the_dead: status.slots_led_by_the_dead(),
+            slots_out_of_reach: status.slots_of(is_out_of_reach).min(not_led),
             slots_short_of_copies: slots_of(&nodes, |node| node.slots_short_of_copies),
-            slots_without_majority: slots_of(&nodes, |node| node.slots_without_majority),
+            slots_without_majority: if is_partitioned { stranded.min(not_led) } else { stranded },
             moves: MovesReply::of(status),
             nodes,
+            unreachable: status.unreachable.clone(),
+            links_down: status.links_down.clone(),
             disk: status.disk.clone(),
         }
     }
 
     /// Slots that are served. Nodes tell at different times what they lead, so that a slot on the
-    /// move may be nobody's for a moment: this counts those that are known to be without.
+    /// move may be nobody's for a moment: what they lead is counted only in an outage.
     pub fn slots_served(&self) -> u32 {
-        let unled = self.slots_without_leader + self.slots_led_by_the_dead;
-        u32::from(Slot::COUNT).saturating_sub(unled.max(self.slots_without_majority))
+        let unled =
+            self.slots_without_leader + self.slots_led_by_the_dead + self.slots_out_of_reach;
+        match unled.max(self.slots_without_majority) {
+            0 => Slot::COUNT.into(),
+            unserved => u32::from(Slot::COUNT).saturating_sub(unserved).min(self.slots_led()),
+        }
     }
 
     /// Slots that are led, with a majority of their copies, as each node told last.

@@ -20,6 +20,10 @@ pub struct RecoveryReply {
     pub dead: Vec<String>,
     /// Names of those that do not answer, and are known to be dead or not in a moment.
     pub suspect: Vec<String>,
+    /// Names of those that replay their WAL, and of this node if it is in no cluster yet. The
+    /// counts leave out their replicas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub starting: Vec<String>,
     /// Slots that are served now.
     pub slots_served: u32,
     /// Slots that have lost their majority, and go on with the copy of a live node.
@@ -43,7 +47,13 @@ impl RecoveryReply {
         // Nodes count at different times: a slot on the move may be missing for a moment.
         let nobodys = cluster.slots_without_leader + cluster.slots_led_by_the_dead;
         let rest = u32::from(Slot::COUNT).saturating_sub(served + stranded);
+        let starting = if status.cluster.is_none() {
+            vec![status.name.clone()]
+        } else {
+            cluster.nodes.iter().filter(|node| node.loading).map(|node| node.name.clone()).collect()
+        };
         Self {
+            starting,
             seen_by: cluster.seen_by,
             dead: MemberState::Dead.names(&status.members),
             suspect: MemberState::Suspect.names(&status.members),

@@ -59,12 +59,31 @@ pub struct Status {
     /// How each node is that answers, as it says itself, by name.
     #[serde(default)]
     pub nodes: Vec<NodeHealth>,
+    /// Names of the live members that this node does not reach at present.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
+    /// Links between running members that have been down for some seconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links_down: Vec<LinkDown>,
     /// The data directory of this node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,
     /// What the reactor has counted; for metrics alone.
     #[serde(skip)]
     pub counts: ReactorCounts,
+}
+
+/// One member does not get through to another that runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkDown {
+    /// Name of the member that reports it.
+    pub from: String,
+    /// Name of the other member.
+    pub to: String,
+    /// Whether connections cannot be opened.
+    pub tcp: bool,
+    /// Whether heartbeats go unanswered.
+    pub udp: bool,
 }
 
 /// How far the nodes have come that found a cluster together.
@@ -210,6 +229,10 @@ pub struct NodeHealth {
     pub slots_led: u32,
     /// Those of them with fewer live copies than asked for.
     pub slots_short_of_copies: u32,
+    /// Those of them that are known to lack a complete replica; in the others a follower is only
+    /// slow to answer.
+    #[serde(default)]
+    pub slots_under_replicated: u32,
     /// Slots that have lost their majority, and would go on here with `piccolo recover`.
     pub slots_without_majority: u32,
     /// Keys that it has in those.

@@ -76,6 +76,8 @@ pub(super) fn status() -> Status {
         copies: 3,
         moves_paused: false,
         nodes: vec![health("anna", 30), health("ben", 0)],
+        unreachable: Vec::new(),
+        links_down: Vec::new(),
         counts: ReactorCounts::default(),
     }
 }

@@ -1,7 +1,10 @@
 //! Whether a cluster is OK, and what to do if not: the same for `piccolo status` and the page.
 
+mod links;
+
 use std::cmp::Reverse;
 
+use piccolo_schema::ids::Slot;
 use serde::Serialize;
 
 use super::health::ClusterReply;
@@ -55,11 +58,12 @@ impl Verdict {
     /// Judges what one node knows.
     pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
         let (lapsed, members): &(Vec<_>, Vec<_>) =
-            &members.iter().cloned().partition(|member| member.lapsed);
+            &members.iter().map(|of| links::as_reached(cluster, of)).partition(|of| of.lapsed);
         let outage = outage(cluster, members);
         // Nobody is ready in an outage. Only who reads its log has more to tell.
         let is_told = outage.is_some() && !cluster.nodes.iter().any(|node| node.loading);
         let mut findings = Vec::from_iter(outage);
+        findings.extend(links::described(cluster).map(|text| Grade::Degraded.since(text)));
         findings.extend(two_clusters(cluster));
         findings.extend(cluster.nodes.iter().filter_map(disk));
         findings.extend(diskless(cluster));
@@ -84,25 +88,28 @@ fn slots_have(count: u32) -> String {
     counted(count as usize, "slot has", "slots have")
 }
 
-fn unled(cluster: &ClusterReply) -> u32 {
-    cluster.slots_without_leader + cluster.slots_led_by_the_dead
+fn unserved(cluster: &ClusterReply) -> u32 {
+    u32::from(Slot::COUNT) - cluster.slots_served()
 }
 
 fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let lost = cluster.slots_without_majority;
-    let unled = unled(cluster);
+    let unserved = unserved(cluster);
     let loading = cluster.nodes.iter().filter(|node| node.loading).count();
-    let text = if loading > 0 && (lost + unled > 0 || loading == cluster.nodes.len()) {
+    let text = if loading > 0 && (unserved > 0 || loading == cluster.nodes.len()) {
         "keys are still being read from disk: wait".to_owned()
     } else if cluster.cluster.is_none() {
         format!("{} {}", cluster.seen_by, search(cluster, members))
+    } else if unserved > 0 && !cluster.links_down.is_empty() && away(members).is_empty() {
+        let (slots, name) = (counted(unserved as usize, "slot", "slots"), &cluster.seen_by);
+        format!("{name} cannot serve {slots} until the links between the nodes are repaired")
     } else if lost > 0 && cluster.disk.is_some() {
         roll_call(cluster, members)
     } else if lost > 0 {
-        let (slots, remedy) = (slots_have(lost), remedy(members));
+        let (slots, remedy) = (slots_have(unserved), remedy(members));
         format!("{slots} lost most copies, and commands for their keys fail: {remedy}")
-    } else if unled > 0 {
-        let (slots, remedy) = (slots_have(unled), remedy(members));
+    } else if unserved > 0 {
+        let (slots, remedy) = (slots_have(unserved), remedy(members));
         format!("{slots} no leader, and commands for their keys wait: {remedy}")
     } else {
         return None;
@@ -131,7 +138,7 @@ fn search(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
 
 /// With disks, slots go on once every member has said what it holds.
 fn roll_call(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
-    let (lost, away) = (cluster.slots_without_majority as usize, away(members));
+    let (lost, away) = (unserved(cluster) as usize, away(members));
     if away.is_empty() {
         let slots = counted(lost, "slot is", "slots are");
         return format!("{slots} not served yet: every member runs, so wait, some 15 s at most");
@@ -180,7 +187,7 @@ fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
     let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
     let (stopped, mut told) = (MemberState::Stopped.names(members), Vec::new());
     // An outage names those who are away itself, with another remedy.
-    let is_served = cluster.slots_without_majority + unled(cluster) == 0;
+    let is_served = unserved(cluster) == 0;
     if !dead.is_empty() && is_served {
         told.push(format!(
             "{} again under the same name, or give it up with {}",
@@ -287,6 +294,12 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let stopped = MemberState::Stopped.names(members);
     let away = away(members);
     let why = match cluster.nodes.len() {
+        _ if !cluster.links_down.is_empty() && away.is_empty() => {
+            "the others catch up once the links are repaired".into()
+        }
+        _ if cluster.nodes.iter().any(|node| node.loading) && away.is_empty() => {
+            "more are made once the WAL is replayed".into()
+        }
         nodes if nodes + stopped.len() < copies as usize => {
             let remedy = if away.is_empty() { "; add a node, or lower --replicas" } else { "" };
             format!("only {} there to hold them{remedy}", counted(nodes, "node is", "nodes are"))
@@ -308,9 +321,12 @@ fn copies(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
 }
 
 /// A slot that changes hands may count as short of a copy for a moment, which should wake nobody.
+/// A replica that is missing or still being copied is never excused.
 fn are_only_moving(cluster: &ClusterReply) -> bool {
     let under_way = cluster.moves.total.slots_left.min(MOVING_SLOTS_MAX);
-    cluster.nodes.len() >= cluster.copies as usize && cluster.slots_short_of_copies <= under_way
+    cluster.nodes.len() >= cluster.copies as usize
+        && cluster.slots_short_of_copies <= under_way
+        && cluster.nodes.iter().all(|node| node.slots_under_replicated == 0)
 }
 
 /// A node that waits for its share of slots serves every key meanwhile.

@@ -150,6 +150,16 @@ pub enum CliError {
         /// Names of the members.
         names: Vec<String>,
     },
+    /// Nodes are still starting, so it is not known yet what is lost.
+    #[error(
+        "nothing was recovered: {} still starting, so it is not known what is missing; repeat the \
+         command if `piccolo status` then asks for it",
+        names_and(names, "is", "are")
+    )]
+    StillStarting {
+        /// Names of the nodes.
+        names: Vec<String>,
+    },
     /// Nobody can be asked whether to give members up.
     #[error("nobody is there to say yes: read what is lost by it, then use --yes")]
     NobodyToAsk,

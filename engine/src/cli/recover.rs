@@ -55,11 +55,8 @@ pub(super) fn recover(
 ) -> Result<(), CliError> {
     let AskFlags { admin, output } = &flags.ask;
     let ask = || http::get::<RecoveryReply>(admin, "/v1/cluster/recovery", http::PATIENCE);
-    let survey = ask()?;
+    let survey = survey(&ask, flags.yes, WAIT_SECONDS)?;
     let table = *output == Output::Table;
-    if !survey.suspect.is_empty() {
-        return Err(CliError::NotDeadYet { names: survey.suspect });
-    }
     if table {
         describe(&survey, out).map_err(CliError::Output)?;
     }
@@ -77,6 +74,30 @@ pub(super) fn recover(
         }
     }
     if table { Ok(()) } else { write_json(out, &survey) }
+}
+
+/// What there is to recover. With `--yes` success means that every slot is served, so this waits up
+/// to `seconds` while slots are not served and giving up the dead would not help.
+fn survey(
+    ask: &dyn Fn() -> Result<RecoveryReply, CliError>,
+    must_serve: bool,
+    seconds: u64,
+) -> Result<RecoveryReply, CliError> {
+    let deadline = Deadline::after(Duration::from_secs(seconds));
+    loop {
+        let survey = ask()?;
+        let is_served = survey.slots_served == u32::from(Slot::COUNT);
+        if !survey.suspect.is_empty() {
+            return Err(CliError::NotDeadYet { names: survey.suspect });
+        } else if !survey.starting.is_empty() && !is_served {
+            return Err(CliError::StillStarting { names: survey.starting });
+        } else if is_served || survey.is_needed() || !must_serve {
+            return Ok(survey);
+        } else if deadline.left().is_none() {
+            return Err(CliError::NotRecovered { served: survey.slots_served, seconds });
+        }
+        pause(ASK_EVERY);
+    }
 }
 
 /// Waits until every slot is served.

@@ -27,7 +27,7 @@ mod shards;
 mod signals;
 pub mod sleep_flag;
 mod socket;
-mod status;
+pub mod status;
 mod strangers;
 mod worker;
 

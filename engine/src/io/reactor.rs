@@ -160,7 +160,7 @@ impl Reactor {
             view,
             requests,
             shared,
-            routes: RouteTable::new(),
+            routes: RouteTable::default(),
             counts: ReactorCounts::default(),
             progress: Progress::default(),
             load: LoadMeter::default(),
@@ -202,6 +202,8 @@ impl Reactor {
                 self.node.advance(now);
             } else if self.wiring.log.as_ref().is_some_and(LogThread::has_failed) {
                 return Ok(());
+            } else {
+                self.node.advance_replay(now);
             }
             self.act(now);
             self.hand_over();
@@ -242,7 +244,7 @@ impl Reactor {
         for queue in &self.wiring.routes {
             while let Some(routes) = queue.pop() {
                 for route in &routes {
-                    self.routes.learn(route);
+                    self.node.observe_leader(now, self.routes.learn(route), route.leader);
                 }
             }
         }
@@ -264,6 +266,7 @@ impl Reactor {
         }
         let visitors = if self.visited { self.connections() } else { 0 };
         self.node.observe(now, Observed::of(&self.shared, visitors));
+        self.node.observe_links(now, &self.shared);
         let elsewhere = self.node.others_move();
         let mut report = status::report(&self.shared, elsewhere, &mut self.progress, now);
         report.load = Some(self.load.look(now, &self.shared));

@@ -1,7 +1,7 @@
-//! What the reactor publishes for the admin listener.
+//! What the reactor publishes for the admin listener. The simulator checks that it is true.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use piccolo_gossip::{Member, Report, State};
@@ -14,7 +14,7 @@ use super::log_thread::LogThread;
 use crate::admin::Status;
 use crate::admin::status::WholeDatabase;
 use crate::admin::status::{
-    DiskState, DiskStatus, Founding, MemberState, MemberStatus, MovesHealth, NodeHealth,
+    DiskState, DiskStatus, Founding, LinkDown, MemberState, MemberStatus, MovesHealth, NodeHealth,
     RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
 };
 use crate::node::{Moved, Node, Progress, ToMove};
@@ -22,21 +22,23 @@ use crate::shard::{Gauge, Shared};
 
 /// The routes of all slots, as the shards have told them.
 #[derive(Debug)]
-pub(super) struct RouteTable {
+pub struct RouteTable {
     leaders: Vec<NodeId>,
     /// The first and last slot of each run with one leader: asked for far more often than changed.
     runs: OnceCell<Vec<(u16, u16)>>,
 }
 
-impl RouteTable {
-    pub(super) fn new() -> Self {
+impl Default for RouteTable {
+    fn default() -> Self {
         Self { leaders: vec![NodeId::NONE; usize::from(Slot::COUNT)], runs: OnceCell::new() }
     }
+}
 
-    /// Takes in news: each shard tells those of its own slots, in order.
-    pub(super) fn learn(&mut self, route: &Route) {
-        self.leaders[route.slot.index()] = route.leader;
+impl RouteTable {
+    /// Takes in news, and returns the previous leader. Each shard tells of its own slots, in order.
+    pub fn learn(&mut self, route: &Route) -> NodeId {
         self.runs.take();
+        std::mem::replace(&mut self.leaders[route.slot.index()], route.leader)
     }
 
     fn ranges(&self, names: &BTreeMap<NodeId, String>) -> Vec<SlotRangeStatus> {
@@ -58,8 +60,10 @@ impl RouteTable {
     }
 }
 
-fn state(member: &Member) -> MemberState {
+fn state(node: &Node, member: &Member) -> MemberState {
     match member.state {
+        _ if node.is_replaying(member) => MemberState::Joining,
+        _ if node.is_overdue(member) => MemberState::Dead,
         State::Joining => MemberState::Joining,
         State::Alive => MemberState::Alive,
         State::Suspect => MemberState::Suspect,
@@ -71,12 +75,7 @@ fn state(member: &Member) -> MemberState {
 }
 
 /// How this node is, as it tells the others. `elsewhere` is whether one of them moves slots.
-pub(super) fn report(
-    shared: &[Shared],
-    elsewhere: bool,
-    progress: &mut Progress,
-    now: Moment,
-) -> Report {
+pub fn report(shared: &[Shared], elsewhere: bool, progress: &mut Progress, now: Moment) -> Report {
     let sum = |of: fn(&Shared) -> &Gauge| shared.iter().map(|shared| of(shared).get()).sum::<u64>();
     let left = ToMove {
         moving: sum(|shared| &shared.slots_moving),
@@ -93,7 +92,11 @@ pub(super) fn report(
         let size = Shared::size_led(shared, database);
         *told = (size.entries as u64, size.bytes as u64);
     }
+    let behind: BTreeSet<NodeId> =
+        shared.iter().flat_map(|shared| shared.followers_behind.items()).collect();
     Report {
+        behind: behind.into_iter().collect(),
+        under_replicated: sum(|shared| &shared.slots_under_replicated) as u16,
         databases,
         lasting: Shared::lasting_bytes(shared) as u64,
         led: sum(|shared| &shared.slots_backed) as u16,
@@ -128,6 +131,7 @@ fn health(member: &Member, report: &Report, room: impl Fn(Database) -> Option<u6
         ready: report.ready,
         slots_led: report.led.into(),
         slots_short_of_copies: report.short.into(),
+        slots_under_replicated: report.under_replicated.into(),
         slots_without_majority: report.stranded.into(),
         keys_without_majority: report.stranded_keys,
         moves: MovesHealth {
@@ -150,16 +154,38 @@ fn health(member: &Member, report: &Report, room: impl Fn(Database) -> Option<u6
 /// What those say who answer, by name.
 fn nodes(node: &Node) -> Vec<NodeHealth> {
     let reports: BTreeMap<NodeId, &Report> = node.reports().collect();
-    let live = node.members().filter(|member| member.state.is_live());
+    let replay = Report { loading: true, ..Report::default() };
     let room = |database: Database| {
         let owners = node.wish().placement.owners(database.slot()?);
         owners.iter().filter_map(|owner| reports.get(owner)?.room()).min()
     };
-    live.filter_map(|member| Some(health(member, reports.get(&member.id)?, room))).collect()
+    let told = |member: &Member| {
+        let last = reports.get(&member.id).copied().filter(|_| member.state.is_live());
+        let report = if node.is_replaying(member) { &replay } else { last? };
+        Some(health(member, report, room))
+    };
+    node.members().filter_map(told).collect()
+}
+
+/// The links that this node, and the nodes that it hears, report as down.
+fn links_down(node: &Node) -> Vec<LinkDown> {
+    let mut links = Vec::new();
+    for (id, Report { no_tcp, no_udp, .. }) in node.reports() {
+        if (no_tcp.is_empty() && no_udp.is_empty()) || (id != node.me() && !node.hears(id)) {
+            continue;
+        }
+        let Some(from) = node.members().find(|member| member.id == id) else { continue };
+        for to in node.members() {
+            let (tcp, udp) = (no_tcp.contains(to.id), no_udp.contains(to.id));
+            let link = || LinkDown { from: from.name.clone(), to: to.name.clone(), tcp, udp };
+            links.extend((tcp || udp).then(link));
+        }
+    }
+    links
 }
 
 /// The node as it is now, but for its keys.
-pub(super) fn status(
+pub fn status(
     node: &Node,
     routes: &RouteTable,
     shared: &[Shared],
@@ -174,6 +200,11 @@ pub(super) fn status(
     let placement = &node.wish().placement;
     let me = node.me();
     let not_ready_because = node.not_ready_because();
+    // The routes still name the former life of a node that replays its WAL.
+    let running = || node.members().filter(|member| !node.is_replaying(member));
+    let leaders = running().map(|member| (member.id, member.name.clone())).collect();
+    let unreachable =
+        running().filter(|member| member.state.is_live() && node.is_unreachable(member.id));
     Status {
         cluster: node.cluster().is_some().then(|| format!("{:032x}", node.cluster().0)),
         name: name_of(&me),
@@ -192,7 +223,7 @@ pub(super) fn status(
             .map(|member| MemberStatus {
                 name: member.name.clone(),
                 id: format!("{:032x}", member.id.0),
-                state: if node.is_overdue(member) { MemberState::Dead } else { state(member) },
+                state: state(node, member),
                 lapsed: node.has_lapsed(member),
                 peer: member.peer.to_string(),
                 client: if_known(member, member.client),
@@ -212,11 +243,13 @@ pub(super) fn status(
             })
             .collect(),
         ring_digest: format!("{:016x}", placement.digest()),
-        slots: routes.ranges(&names),
+        slots: routes.ranges(&leaders),
         shards: (0..).zip(shared).map(|(shard, shared)| shard_status(shard, shared)).collect(),
         copies: placement.replicas() as u32,
         moves_paused: node.moves_paused(),
         nodes: nodes(node),
+        unreachable: unreachable.map(|member| member.name.clone()).collect(),
+        links_down: links_down(node),
         counts: *counts,
         ..Status::default()
     }

@@ -159,7 +159,10 @@ impl Worker {
                         self.drop_socket(key);
                         continue;
                     }
-                    Some(true) => socket.connecting = false,
+                    Some(true) => {
+                        socket.connecting = false;
+                        self.shard.hold().connected(key);
+                    }
                 }
             }
             // Said again with each byte that comes in.

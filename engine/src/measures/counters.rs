@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::NodeId;
 
 use super::calls::{Calls, SharedCalls};
 use super::disk::{JournalGauges, LogGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
+use super::peers::{LinkState, PeerList};
 use super::pulse::Pulse;
 use super::scripts::ScriptGauges;
 use super::slow::SharedSlowlog;
@@ -184,6 +186,13 @@ pub struct Shared {
     pub(crate) slowlog: SharedSlowlog,
     pub(crate) log: LogGauges,
     pub(crate) journal: JournalGauges,
+    /// Slots of `slots_short` that are known to lack a complete replica.
+    pub(crate) slots_under_replicated: Gauge,
+    /// Slots with a quorum that are followed here, and whose leader is out of reach.
+    pub(crate) slots_leaderless: Gauge,
+    /// Nodes whose replica of a slot led here is incomplete or out of reach.
+    pub(crate) followers_behind: PeerList<NodeId>,
+    pub(crate) links: PeerList<LinkState>,
     /// How long commands took, by [`Path`].
     pub durations: [SharedDurations; Path::ALL.len()],
 }

@@ -6,6 +6,7 @@ pub(crate) mod disk;
 pub(crate) mod durations;
 pub(crate) mod gauge;
 pub(crate) mod load;
+pub(crate) mod peers;
 pub(crate) mod pulse;
 pub(crate) mod scripts;
 pub(crate) mod slow;

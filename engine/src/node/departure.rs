@@ -7,7 +7,7 @@ use piccolo_schema::time::Moment;
 use serde::{Deserialize, Serialize};
 
 use super::{Keeps, Node, NodeAction, Observed, Stop, advice};
-use crate::plural::counted;
+use crate::plural::{counted, in_a_row};
 
 /// How long a node that leads nothing any more still says where its slots went. Clients of a
 /// Redis Cluster hear of a move only by asking in the wrong place: most learn the whole map from
@@ -70,7 +70,12 @@ impl Node {
         if self.stopped || self.observed.replicas + self.observed.shelved == 0 {
             return None;
         }
-        self.nobody_is_left().then(|| NO_TAKER.to_owned())
+        let unlinked = self.unlinked_names();
+        if unlinked.is_empty() {
+            self.nobody_is_left().then(|| NO_TAKER.to_owned())
+        } else {
+            Some(format!("the link to {} is down: see `piccolo status`", in_a_row(&unlinked)))
+        }
     }
 
     /// Gives up moving slots away: the time for it is over. Says good-bye all the same, so that

@@ -11,6 +11,8 @@ pub struct Observed {
     pub missing: u64,
     /// Slots without a majority of their copies that wait here for the others.
     pub stranded: u64,
+    /// Slots with a quorum that are followed here, and whose leader is out of reach.
+    pub leaderless: u64,
     /// Replicas held.
     pub replicas: u64,
     /// Those of them of which nobody else has one.
@@ -31,6 +33,7 @@ impl Observed {
             unrouted: sum(|shared| &shared.slots_unrouted),
             missing: sum(|shared| &shared.slots_missing),
             stranded: sum(|shared| &shared.slots_stranded),
+            leaderless: sum(|shared| &shared.slots_leaderless),
             replicas: sum(|shared| &shared.replicas),
             sole: sum(|shared| &shared.slots_sole),
             shelved: sum(|shared| &shared.journal.shelved),

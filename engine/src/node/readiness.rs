@@ -7,7 +7,7 @@ use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
 
 use super::{Node, NodeAction, Observed, TICK, advice};
-use crate::plural::counted;
+use crate::plural::{counted, in_a_row, names_and};
 use crate::shard::Calls;
 
 /// Time without a turn after which the operator is told that the node stood still. As much as may
@@ -19,6 +19,10 @@ const PAUSED: &str = ", and moves are paused: `piccolo moves resume`";
 
 /// Time in a cluster without an answer of any member after which the operator is told.
 const UNHEARD: Duration = Duration::from_secs(10);
+
+/// Time for which a leader may be out of reach before the node is not ready: an ordinary failover
+/// must not take all nodes out of a load balancer at once.
+const LEADERLESS: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
@@ -57,8 +61,25 @@ impl Node {
             let paused = if self.moves_paused() { PAUSED } else { "" };
             Some(missing + paused)
         } else {
-            self.first_copies()
+            self.stale_replicas().or_else(|| self.first_copies())
         }
+    }
+
+    /// A follower with a vote cannot tell that it has missed changes; its leaders report that.
+    fn stale_replicas(&self) -> Option<String> {
+        let leads_ahead = |member: &&Member| {
+            let report = self.reports.of(member.id);
+            report.is_some_and(|report| report.behind.contains(self.me())) && self.hears(member.id)
+        };
+        let leaders: Vec<String> =
+            self.members().filter(leads_ahead).map(|member| member.name.clone()).collect();
+        if !leaders.is_empty() {
+            return Some(format!("replicas here are still behind {}", in_a_row(&leaders)));
+        }
+        self.leaderless_since.filter(|since| self.ticked.since(*since) >= LEADERLESS).map(|_| {
+            let slots = counted(self.observed.leaderless as usize, "slot", "slots");
+            format!("this node reaches no leader of {slots}: see `piccolo status`")
+        })
     }
 
     /// The founder that begins all slots lacks none, but keys written now would end with it.
@@ -77,8 +98,15 @@ impl Node {
         if self.members.roll.calls == Calls::Never || unrouted + stranded == 0 {
             return None;
         }
-        let names: Vec<String> = self.absent().map(|member| member.name.clone()).collect();
-        (!names.is_empty()).then(|| advice::awaited(&names))
+        let names = |is_replaying: bool| -> Vec<String> {
+            let such = self.absent().filter(|member| self.is_replaying(member) == is_replaying);
+            such.map(|member| member.name.clone()).collect()
+        };
+        match (names(false), names(true)) {
+            (missing, _) if !missing.is_empty() => Some(advice::awaited(&missing)),
+            (_, replaying) => (!replaying.is_empty())
+                .then(|| names_and(&replaying, "replays its WAL: wait", "replay their WALs: wait")),
+        }
     }
 
     /// Members that may hold entries, and do not answer.
@@ -146,7 +174,10 @@ impl Node {
         }
         let me = self.gossip.me();
         let is_unheard = me.said == State::Joining && self.supporters(now) == 0;
+        let is_missing = self.absent().any(|member| !self.is_replaying(member));
+        let is_waiting = !is_missing && self.absent().next().is_some();
         if let Some(told) = self.awaited().or_else(|| is_unheard.then(|| advice::unheard(me.peer)))
+            && !is_waiting
             && self.warnings.unheard_is_due(now)
         {
             self.actions.push_back(NodeAction::Warn(told));

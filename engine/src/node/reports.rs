@@ -19,6 +19,11 @@ pub(super) struct Reports {
 }
 
 impl Reports {
+    /// What another node said last.
+    pub(super) fn of(&self, node: NodeId) -> Option<&Report> {
+        self.others.get(&node)
+    }
+
     /// Forgets all but these.
     pub(super) fn retain(&mut self, is_peer: impl Fn(NodeId) -> bool) {
         self.others.retain(|node, _| is_peer(*node));
@@ -30,14 +35,21 @@ impl Reports {
 fn is_urgent(before: &Report, after: &Report) -> bool {
     let deeds =
         |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
-    deeds(before) != deeds(after)
+    let named = |of: &Report| (of.behind, of.no_tcp, of.no_udp);
+    deeds(before) != deeds(after) || named(before) != named(after)
 }
 
 impl Node {
     /// Tells how this node is. Whether it is ready and whether moves are paused it knows itself.
     pub fn report(&mut self, report: Report) {
         let (pauses, ready) = (self.reports.own.pauses, self.not_ready_because().is_none());
-        self.say_of_oneself(Report { pauses, ready, ails: self.ailment.ails, ..report });
+        let (ails, no_tcp, no_udp) = (self.ailment.ails, self.links.no_tcp, self.links.no_udp);
+        self.say_of_oneself(Report { pauses, ready, ails, no_tcp, no_udp, ..report });
+        if self.was_ready && !self.leaving && !self.members.peers.is_empty() {
+            let replicas = self.wish.placement.replicas();
+            let line = self.replication_log.line(self.ticked, &report, replicas);
+            self.actions.extend(line.map(NodeAction::Say));
+        }
     }
 
     /// Has others lead while the disk is bad.

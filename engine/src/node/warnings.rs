@@ -46,6 +46,11 @@ impl Warnings {
         }
     }
 
+    /// The search for a cluster begins now at the earliest.
+    pub(super) fn begin_search(&mut self, now: Moment) {
+        self.no_cluster_at = now + NO_CLUSTER_TOLD_AFTER;
+    }
+
     /// Notes that a cluster has no room, as the reason for the next [`Self::no_cluster`].
     pub(super) fn note_full(&mut self, by: SocketAddr, members_max: u32) {
         self.full = Some((by, members_max));

@@ -116,6 +116,7 @@ impl Inbound<'_> {
             (Speaker::Asking(_), Item::Fetch(fetch)) => around.peers.settle_offer(key, fetch),
             (Speaker::Asking(_), Item::Route(route)) => slots.learn_route(around, &route, true),
             (Speaker::Asking(source), Item::RouteDigests(theirs)) => {
+                around.peers.note_digests(source.node, around.context.now.moment);
                 around.peers.tell_routes(source.node, slots.routes.differing(&theirs).copied());
             }
             (Speaker::Answering(..), Item::Reply(id, outcome)) => {

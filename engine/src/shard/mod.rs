@@ -276,6 +276,11 @@ impl Shard {
         self.around.peers.accept(&mut self.around.context)
     }
 
+    /// The connection that an [`Action::Connect`] asked for is established.
+    pub fn connected(&mut self, key: StreamKey) {
+        self.around.peers.connected(key);
+    }
+
     /// How many more bytes of a connection may be taken in at once.
     pub fn wants(&mut self, key: StreamKey) -> usize {
         match key.party() {

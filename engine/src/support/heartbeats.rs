@@ -71,6 +71,14 @@ impl Heartbeats {
         self.peers.get(&node)?.answered()
     }
 
+    /// Says whether TCP to a peer is down. Changes cannot be replicated then, so the two nodes let
+    /// their support of each other lapse, as in a full partition, even if only one of them notices.
+    pub(crate) fn set_unlinked(&mut self, node: NodeId, is_unlinked: bool) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.is_unlinked = is_unlinked;
+        }
+    }
+
     /// This node has another report. If it is `urgent` nobody is left to hear of it by and by.
     pub(crate) fn renew_report(&mut self, urgent: bool) {
         self.report += 1;
@@ -109,8 +117,8 @@ impl Heartbeats {
     /// A heartbeat has come: if it asks for that, supports its sender from now on, under the epoch
     /// returned. `None`: it is nobody's that counts here, yet or any more.
     pub(crate) fn heard(&self, from: NodeId, asks: bool, now: Moment) -> Option<u64> {
-        let bond = self.bonds.get(from).filter(|_| self.peers.contains_key(&from))?;
-        Some(if asks { bond.prolong(now) } else { 0 })
+        let (bond, peer) = self.bonds.get(from).zip(self.peers.get(&from))?;
+        Some(if asks && !peer.is_unlinked { bond.prolong(now) } else { 0 })
     }
 
     /// What to ask a node along with the answer that it is sent now.

@@ -32,6 +32,8 @@ pub(crate) struct Ask {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
+    /// No TCP link to it can be opened, so support is neither asked for nor given.
+    pub(super) is_unlinked: bool,
     /// It asks first.
     leads: bool,
     /// When the latest question was sent, and whether it was for support.
@@ -48,7 +50,7 @@ impl Peer {
     /// One that was never asked.
     pub(super) const fn new(address: SocketAddr, leads: bool) -> Self {
         let (began, told) = (Moment(0), (0, Moment(0)));
-        Self { address, leads, asked: None, began, answered: None, told }
+        Self { address, is_unlinked: false, leads, asked: None, began, answered: None, told }
     }
 
     /// This peer at another address.
@@ -89,7 +91,8 @@ impl Peer {
         if self.answered.is_some_and(|answered| answered >= self.began) {
             self.began = sent;
         }
-        let supports = self.answered.is_some_and(|answered| now.since(answered) < SUPPORT);
+        let is_heard = self.answered.is_some_and(|answered| now.since(answered) < SUPPORT);
+        let supports = is_heard && !self.is_unlinked;
         self.asked = Some((sent, supports));
         let tells = !supports || self.known() != report;
         if !supports || self.told.0 != report {

@@ -175,7 +175,7 @@ impl Group {
     }
 
     /// Whether a follower has everything of this term up to now, or nearly.
-    fn is_synced(&self, node: NodeId) -> bool {
+    pub fn is_synced(&self, node: NodeId) -> bool {
         let synced = |p: &Progress| p.stage == Stage::Follows && p.acked.term == self.term;
         self.progress(node).is_some_and(synced)
     }

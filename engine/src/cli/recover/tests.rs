@@ -121,3 +121,23 @@ fn the_dead_are_given_up_at_once_and_slots_are_waited_for() {
     assert!(String::from_utf8(out).unwrap().ends_with("are lost.\nall slots are served\n"));
     assert_eq!(reactor.join().unwrap(), AdminRequest::Recover(vec!["ben".into()]));
 }
+
+#[test]
+fn nothing_is_given_up_and_the_command_fails_while_a_node_replays_its_wal() {
+    let mut other = lost();
+    other.nodes.push(NodeHealth { name: "cleo".into(), loading: true, ..NodeHealth::default() });
+    for (status, name) in [(Status { cluster: None, ..status() }, "anna"), (other, "cleo")] {
+        let (address, _handle, requests) = node(status);
+        let error = recover(&flags(&address, true), None, &mut Vec::new()).unwrap_err();
+        let expected = format!("nothing was recovered: {name} is still starting");
+        assert!(error.to_string().starts_with(&expected), "{error}");
+        assert_eq!((error.exit_code(), requests.pop()), (1, None));
+    }
+}
+
+#[test]
+fn yes_fails_if_slots_stay_unserved_and_nobody_is_dead() {
+    let unserved = || Ok(RecoveryReply { slots_served: 300, ..RecoveryReply::default() });
+    let result = survey(&unserved, true, 0);
+    assert!(matches!(result, Err(CliError::NotRecovered { served: 300, .. })), "{result:?}");
+}

@@ -1,6 +1,6 @@
 use super::*;
 use crate::admin::Status;
-use crate::admin::status::{DiskState, DiskStatus, Founding, MovesHealth, WholeDatabase};
+use crate::admin::status::{DiskState, DiskStatus, Founding, LinkDown, MovesHealth, WholeDatabase};
 use crate::cli::tests::{ask, healthy, node};
 
 /// The exit code and the text.
@@ -245,4 +245,41 @@ fn moves_copies_and_memory_are_told_in_numbers() {
     }
     let text = told(Status { moves_paused: false, ..busy });
     assert!(text.contains("5.0 MiB sent, about 1 min 1 s left\n"), "{text}");
+}
+
+#[test]
+fn one_replica_that_is_still_being_copied_is_degraded() {
+    let mut status = healthy();
+    let anna = &mut status.nodes[0];
+    (anna.slots_short_of_copies, anna.slots_under_replicated, anna.moves.slots_left) = (1, 1, 1);
+    let text = told(status);
+    assert!(text.starts_with("DEGRADED: 1 slot has fewer live copies"), "{text}");
+}
+
+/// Most slots had their only replica on the dead node, and no live node counts those.
+#[test]
+fn all_slots_that_are_not_served_are_counted() {
+    for state in [MemberState::Suspect, MemberState::Dead] {
+        let mut status = healthy();
+        status.members[1].state = state;
+        status.slots[0].last = 12_999;
+        (status.nodes[0].slots_led, status.nodes[0].slots_without_majority) = (2600, 41);
+        let text = told(status);
+        assert!(text.starts_with("DOWN: 13784 slots have lost most copies"), "{text}");
+        assert!(text.contains("\nslots    2600 of 16384 led\n"), "{text}");
+    }
+}
+
+#[test]
+fn a_link_that_is_down_is_named_and_no_restart_is_advised() {
+    let mut status = healthy();
+    status.unreachable = vec!["ben".into()];
+    let text = told(status.clone());
+    assert!(text.starts_with("DOWN: 8192 slots have no leader"), "{text}");
+    status.links_down =
+        vec![LinkDown { from: "anna".into(), to: "ben".into(), tcp: true, udp: false }];
+    let text = told(status);
+    assert!(text.starts_with("DOWN: anna cannot serve 8192 slots until the links"), "{text}");
+    assert!(text.contains("a link is down between running nodes: anna to ben (TCP);"), "{text}");
+    assert!(!text.contains("start ") && !text.contains("wait"), "{text}");
 }

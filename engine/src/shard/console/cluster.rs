@@ -92,12 +92,18 @@ impl Dialogue<'_> {
             Slot::all().filter(|slot| self.slots.routes.get(*slot).leader.is_some()).count();
         let ranges = led_ranges(&self.around.context.members, &self.slots.routes);
         let led_by = |matches: fn(State) -> bool| -> u32 {
-            let state = |range: &LedRange| self.around.context.members.nodes[range.node].state;
+            let state = |range: &LedRange| {
+                let NodeView { id, state, .. } = self.around.context.members.nodes[range.node];
+                let is_silent = state.is_live() && self.around.peers.silence.is_silent(id);
+                if is_silent { State::Suspect } else { state }
+            };
             let led = ranges.iter().filter(|range| matches(state(range)));
             led.map(|range| u32::from(range.last - range.first) + 1).sum()
         };
         let led = led_by(|_| true);
         let (suspect, dead) = (led_by(|s| s == State::Suspect), led_by(|s| s == State::Dead));
+        let stranded = self.around.context.shared.iter().map(|of| of.slots_stranded.get() as u32);
+        let ok = (led - suspect - dead).min((routed as u32).saturating_sub(stranded.sum()));
         let count = |matches: fn(&NodeView) -> bool| {
             let nodes = self.around.context.members.nodes.iter();
             nodes.filter(|node| matches(node)).count()
@@ -106,15 +112,15 @@ impl Dialogue<'_> {
         leaders.sort_unstable();
         leaders.dedup();
         // Whatever a slot waits for is waited for inside: clients are always welcome to ask, unless
-        // there is nobody yet whom they could ask.
-        let state = if routed == 0 { "fail" } else { "ok" };
+        // no slot is served.
+        let state = if ok == 0 { "fail" } else { "ok" };
         let lines = [
             ("cluster_enabled", "1".into()),
             ("cluster_state", state.into()),
             ("cluster_slots_assigned", routed.to_string()),
-            ("cluster_slots_ok", (led - suspect - dead).to_string()),
+            ("cluster_slots_ok", ok.to_string()),
             ("cluster_slots_pfail", suspect.to_string()),
-            ("cluster_slots_fail", (routed - (led - dead) as usize).to_string()),
+            ("cluster_slots_fail", (routed as u32 - ok - suspect).to_string()),
             ("cluster_known_nodes", self.around.context.members.nodes.len().to_string()),
             ("cluster_size", leaders.len().to_string()),
             ("cluster_current_epoch", self.slots.routes.changes().to_string()),

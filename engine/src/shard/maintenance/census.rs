@@ -1,10 +1,12 @@
 //! How many copies slots have, and which have too few to go on. Looking at every replica takes
 //! many milliseconds, so it is done in parts, and only after something has changed.
 
+mod followers;
+
 use std::time::Duration;
 
 use piccolo_ring::group::{Group, Presence};
-use piccolo_schema::ids::{NodeId, Version};
+use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
 
@@ -12,6 +14,7 @@ use crate::shard::around::Around;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::slot_set::SlotSet;
+use followers::Followers;
 
 /// Parts in which the slots of a shard are looked at, for a millisecond at a time.
 const PARTS: usize = 16;
@@ -28,6 +31,10 @@ const COUNT: Duration = Duration::from_millis(250);
 struct Counts {
     backed: u64,
     short: u64,
+    under_replicated: u64,
+    leaderless: u64,
+    /// Slots whose count can change without a mark: a follower is catching up.
+    catching_up: u64,
     stranded: u64,
     stranded_keys: u64,
 }
@@ -38,8 +45,7 @@ pub(crate) struct Census {
     /// Where it goes on.
     next: usize,
     counts: Counts,
-    /// What was told last.
-    told: Counts,
+    followers: Followers,
     /// Nodes that could be reached at the last look, this one too, sorted.
     here: Vec<NodeId>,
     /// Something has changed since the present count began.
@@ -54,6 +60,16 @@ impl Census {
     /// Slots or their leaders have changed: all are counted anew.
     pub(super) fn outdate(&mut self) {
         self.stale = true;
+    }
+
+    /// Looks at a slot that is not settled. A follower falls behind without a mark.
+    pub(super) fn notice(&mut self, slots: &Slots, around: &Around, slot: Slot) {
+        let lags = |group: &Group, node: NodeId| {
+            node != around.context.me && !group.is_synced(node) && around.peers.reaches(node)
+        };
+        let led = slots.group(slot).filter(|group| !self.stale && group.is_leader());
+        self.stale |=
+            led.is_some_and(|group| group.config().voters.iter().any(|node| lags(group, *node)));
     }
 
     /// When a count that has begun goes on.
@@ -103,9 +119,13 @@ impl Census {
     fn tell(&mut self, context: &Context) {
         let counts = std::mem::take(&mut self.counts);
         self.next = 0;
-        // Once more until it stays the same: followers say by and by what they have.
-        self.stale |= counts != std::mem::replace(&mut self.told, counts);
         let shared = context.published();
+        let is_peer = |node: &NodeId| context.members.peers.iter().any(|peer| peer.id == *node);
+        let behind = self.followers.behind().filter(is_peer);
+        let is_published = shared.followers_behind.try_publish(behind);
+        self.stale |= !is_published || counts.catching_up + counts.leaderless > 0;
+        shared.slots_under_replicated.set(counts.under_replicated);
+        shared.slots_leaderless.set(counts.leaderless);
         shared.slots_backed.set(counts.backed);
         shared.slots_short.set(counts.short);
         shared.slots_stranded.set(counts.stranded);
@@ -114,15 +134,23 @@ impl Census {
 
     /// Counts the slot at `place`; `here` are the nodes that can be reached.
     fn count_copies(&mut self, slots: &Slots, context: &Context, place: usize, here: &[NodeId]) {
-        let Some(group) = slots.seats[place].group.as_deref() else { return };
+        let (slot, group) = (slots.slot_at(place), slots.seats[place].group.as_deref());
         let is_here = |node: NodeId| here.binary_search(&node).is_ok();
-        let counts = &mut self.counts;
-        if has_majority(group, &is_here) {
-            if group.is_leader() {
-                let copies = group.copies(&is_here);
-                counts.backed += 1;
-                counts.short += u64::from(copies < context.wish.placement.replicas());
-            }
+        let is_backed = group.is_some_and(|group| has_majority(group, &is_here));
+        let (counts, placement) = (&mut self.counts, &context.wish.placement);
+        if let Some(group) = group.filter(|group| is_backed && group.is_leader()) {
+            let replicas = self.followers.count(group, &is_here);
+            counts.backed += 1;
+            counts.short += u64::from(replicas.current < placement.replicas());
+            counts.under_replicated += u64::from(replicas.complete < placement.replicas());
+            counts.catching_up += u64::from(replicas.is_catching_up);
+            return;
+        }
+        self.followers.forget(slot);
+        let Some(group) = group else { return };
+        if is_backed {
+            let is_owner = placement.owners(slot).contains(&context.me);
+            counts.leaderless += u64::from(is_owner && !is_here(group.leader()));
         } else if goes_on_at(group, &is_here) == Some(context.me) {
             counts.stranded += 1;
             counts.stranded_keys += slots.seats[place].table.len() as u64;

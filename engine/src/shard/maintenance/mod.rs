@@ -191,6 +191,7 @@ impl Maintenance {
         self.repeats.go_on(slots, around, |slots, around, slot| {
             self.vacancies.note_loss(slots, &around.context, slots.place(slot));
             self.moves.note_stray(slots, around, slot);
+            self.census.notice(slots, around, slot);
         });
         if self.repeats.rests() {
             self.vacancies.go_on_alone(slots, around, &mut self.losses);

@@ -21,6 +21,11 @@ const NONCE: u8 = b'n';
 const CHALLENGE: u8 = b'c';
 const PROOF: u8 = b'p';
 
+/// Parts of refusals, the same in all versions: the other side recognizes them by their text.
+const REFUSED: &str = "refused: ";
+const OTHER_NODE: &str = "this is node ";
+const GONE: &str = " is known to be gone";
+
 /// With what a shard opens links.
 #[derive(Debug)]
 pub(crate) struct Handshake {
@@ -77,7 +82,7 @@ impl Handshake {
             (Direction::Out(link), Item::Welcome(welcome)) if !link.welcome => {
                 self.welcomed(link, welcome)
             }
-            (Direction::Out(_), Item::Refuse(why)) => Err(format!("refused: {}", quoted(why))),
+            (Direction::Out(_), Item::Refuse(why)) => Err(format!("{REFUSED}{}", quoted(why))),
             _ => Err("something said out of turn".into()),
         }
     }
@@ -94,11 +99,11 @@ impl Handshake {
             return Err(format!("this is {}, not {}", context.cluster, hello.cluster));
         }
         if hello.to != context.me {
-            return Err(format!("this is node {}, not {}", context.me, hello.to));
+            return Err(format!("{OTHER_NODE}{}, not {}", context.me, hello.to));
         }
         self.version(hello.protocol)?;
         if context.members.gone.contains(&hello.from) {
-            return Err(format!("node {} is known to be gone", hello.from));
+            return Err(format!("node {}{GONE}", hello.from));
         }
         let nonce = self.nonce(context.me, context.index);
         let Some(keys) = &self.keys else { return self.welcome(link, hello, out) };
@@ -179,6 +184,12 @@ impl Handshake {
         }
         Ok(common)
     }
+}
+
+/// Whether a link is refused, by either side, because gossip has not yet told one of the two about
+/// a restart. That is part of every restart, and no reason for a warning.
+pub(super) fn is_about_a_former_life(why: &str) -> bool {
+    why.strip_prefix(REFUSED).unwrap_or(why).starts_with(OTHER_NODE) || why.ends_with(GONE)
 }
 
 /// What both sides of a link have said before it is open; they make the MACs over it.

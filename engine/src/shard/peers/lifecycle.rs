@@ -9,6 +9,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
 use piccolo_schema::link::Item;
 
+use super::handshake::is_about_a_former_life;
 use super::link::{Direction, Inlink, Link, Outlink, Speaker};
 use super::peer::{LANES, LinkEnd, Peer};
 use super::{LinkNews, Peers};
@@ -45,6 +46,7 @@ impl Peers {
     /// Opens the links that should be open, gives up those that take too long.
     pub(crate) fn tend(&mut self, context: &mut Context) {
         let now = context.now.moment;
+        self.check_reachability(context);
         let mut overdue = Vec::new();
         for index in 0..self.nodes.len() {
             let (node, address) = (self.nodes[index].id, self.nodes[index].address);
@@ -65,6 +67,9 @@ impl Peers {
             let Some(link) = self.links.get(key) else { continue };
             if now.since(link.since) > OPEN_TIMEOUT {
                 context.counters.link_faults += u64::from(link.is_inbound());
+                if let Some(end) = self.end_of(key) {
+                    end.note_timeout();
+                }
                 self.hang_up(context, key);
             }
         }
@@ -136,8 +141,10 @@ impl Peers {
                 let peer = context.members.node(node).map_or("a node", |node| &node.name);
                 context.warn(format!("the link with {peer} is closed: {why}"));
             }
-            Some(Speaker::Stranger) => self.strangers.warn(context, why),
-            None => {}
+            Some(Speaker::Stranger) if !is_about_a_former_life(why) => {
+                self.strangers.warn(context, why);
+            }
+            Some(Speaker::Stranger) | None => {}
         }
     }
 
@@ -160,7 +167,7 @@ impl Peers {
             return;
         };
         if let Some(end) = self.end(link.node, link.lane) {
-            *end = LinkEnd { retry_at: end.retry_at, ..LinkEnd::default() };
+            *end = LinkEnd { retry_at: end.retry_at, failing: end.failing, ..LinkEnd::default() };
         }
         self.news.push_back(LinkNews::Lost(link.node, link.lane));
     }

@@ -8,6 +8,7 @@ mod lifecycle;
 pub(crate) mod link;
 pub(crate) mod offers;
 mod peer;
+mod reachability;
 pub(crate) mod silence;
 pub(crate) mod strangers;
 mod traffic;
@@ -18,6 +19,7 @@ use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::{Batch, Fetch};
 use piccolo_schema::slot_message::{Route, SlotMessage};
+use piccolo_schema::time::Moment;
 
 use crate::shard::context::Context;
 use crate::shard::stream::{Party, StreamKey, Streams};
@@ -46,6 +48,8 @@ pub(crate) struct Peers {
     parts_due: Vec<StreamKey>,
     /// For slots and clients, until the shard passes it up.
     pub(crate) news: VecDeque<LinkNews>,
+    /// When reachability was last checked.
+    checked: Moment,
 }
 
 /// What has become of a link that this shard opens.
@@ -67,6 +71,7 @@ impl Peers {
             replied: Vec::new(),
             parts_due: Vec::new(),
             news: VecDeque::new(),
+            checked: Moment(0),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Another node, and the two links that a shard opens to it.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
@@ -18,11 +19,19 @@ pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     pub(crate) ordinary: LinkEnd,
     pub(crate) bulk: LinkEnd,
+    /// When its route digests last arrived.
+    pub(super) heard: Moment,
 }
 
 impl Peer {
     pub(crate) fn new(id: NodeId, address: SocketAddr) -> Self {
-        Self { id, address, ordinary: LinkEnd::default(), bulk: LinkEnd::default() }
+        Self {
+            id,
+            address,
+            ordinary: LinkEnd::default(),
+            bulk: LinkEnd::default(),
+            heard: Moment(0),
+        }
     }
 
     pub(crate) fn end(&mut self, lane: Lane) -> &mut LinkEnd {
@@ -40,4 +49,8 @@ pub(crate) struct LinkEnd {
     pub(crate) open: bool,
     pub(crate) batch: Batch,
     pub(super) retry_at: Moment,
+    /// The TCP handshake is complete; the link is `open` once the peer has answered the hello.
+    pub(super) connected: bool,
+    /// Time without a connection since the link was last open.
+    pub(super) failing: Duration,
 }

@@ -130,6 +130,16 @@ fn links_to_a_node_without_a_cluster_are_refused_without_alarm() {
     assert_eq!(warnings([&mut a, &mut b]), Vec::<String>::new());
 }
 
+/// Peers keep connecting to the former id of a restarted node until gossip tells them the new one.
+#[test]
+fn a_link_to_the_former_life_of_a_member_is_refused_without_a_warning() {
+    let (mut a, mut b) = (shard(OPENER, HOST, None), shard(NodeId(3), OPENER, None));
+    let (key, inlink) = (connecting(&mut a)[0], b.accept_link());
+    talk(&mut a, key, &mut b, inlink);
+    assert!(a.around.peers.link(HOST, Lane::Ordinary).is_none());
+    assert_eq!(warnings([&mut a, &mut b]), Vec::<String>::new());
+}
+
 /// A node of another cluster is one to be told of.
 #[test]
 fn links_to_a_node_of_another_cluster_are_told_on_both_sides() {

@@ -1,0 +1,46 @@
+//! What links that are down mean for the verdict.
+
+use crate::admin::health::ClusterReply;
+use crate::admin::status::{LinkDown, MemberState, MemberStatus};
+
+/// Links that one finding names at most.
+const NAMED_MAX: usize = 8;
+
+/// A member in the state by which advice is given. Behind a link that is down it runs, whatever
+/// gossip says, and must not be restarted or removed. Otherwise a member that this node does not
+/// reach is suspect, even before gossip agrees.
+pub(super) fn as_reached(cluster: &ClusterReply, member: &MemberStatus) -> MemberStatus {
+    let ends = [&cluster.seen_by, &member.name];
+    let is_between = |link: &LinkDown| ends.contains(&&link.from) && ends.contains(&&link.to);
+    let is_unlinked = cluster.links_down.iter().any(is_between);
+    let state = match member.state {
+        MemberState::Suspect | MemberState::Dead if is_unlinked => MemberState::Alive,
+        _ if !is_unlinked && cluster.unreachable.contains(&member.name) => MemberState::Suspect,
+        state => state,
+    };
+    MemberStatus { state, ..member.clone() }
+}
+
+/// The links that are down, and what to do; none if all are up.
+pub(super) fn described(cluster: &ClusterReply) -> Option<String> {
+    let links = &cluster.links_down;
+    let mut named: Vec<String> = links.iter().take(NAMED_MAX).map(name).collect();
+    named.extend((links.len() > NAMED_MAX).then(|| format!("{} more", links.len() - NAMED_MAX)));
+    let subject = if links.len() == 1 { "a link is" } else { "links are" };
+    (!links.is_empty()).then(|| {
+        format!(
+            "{subject} down between running nodes: {}; let TCP and UDP pass between their peer \
+             addresses",
+            named.join(", ")
+        )
+    })
+}
+
+fn name(link: &LinkDown) -> String {
+    let protocols = match (link.tcp, link.udp) {
+        (true, true) => "TCP and UDP",
+        (true, false) => "TCP",
+        (false, _) => "UDP",
+    };
+    format!("{} to {} ({protocols})", link.from, link.to)
+}

@@ -1,0 +1,62 @@
+//! Log lines about slots that got a new leader because the previous one failed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_gossip::State;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::{Node, NodeAction};
+use crate::plural::counted;
+
+/// Time without a further election after which a failover is logged. A leader that is still
+/// reachable this long after a change has transferred the slot.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// Recent leader changes, by the previous leader.
+pub(super) type Failovers = BTreeMap<NodeId, Changes>;
+
+/// Slots that one node has stopped leading.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    slots: usize,
+    /// Those of them that this node leads now.
+    taken: usize,
+    has_failed: bool,
+    due: Moment,
+}
+
+impl Node {
+    /// Takes in that the leader of a slot has changed.
+    pub fn observe_leader(&mut self, now: Moment, before: NodeId, after: NodeId) {
+        let me = self.me();
+        if before.is_some() && before != after && before != me {
+            let changes = self.failovers.entry(before).or_default();
+            if changes.slots == 0 || changes.has_failed {
+                changes.due = now + QUIET;
+            }
+            changes.slots += 1;
+            changes.taken += usize::from(after == me);
+        }
+    }
+
+    pub(super) fn log_failovers(&mut self, now: Moment) {
+        for (node, mut changes) in std::mem::take(&mut self.failovers) {
+            let member = self.members().find(|member| member.id == node);
+            // Support lapses in both directions, whatever has failed.
+            let is_supporter = self.bonds().get(node).is_some_and(|bond| bond.is_supported(now));
+            changes.has_failed |= !is_supporter && member.is_none_or(|of| of.said != State::Left);
+            if now < changes.due {
+                self.failovers.insert(node, changes);
+            } else if changes.has_failed {
+                let name = member.map_or_else(|| format!("node {node}"), |of| of.name.clone());
+                let slots = counted(changes.slots, "slot", "slots");
+                self.actions.push_back(NodeAction::Say(format!(
+                    "failover: {slots} of {name} got a new leader, {} of them on this node",
+                    changes.taken
+                )));
+            }
+        }
+    }
+}

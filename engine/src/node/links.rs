@@ -1,0 +1,134 @@
+//! Whether each peer is reached over TCP and over UDP, and which of the two is down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_gossip::{Member, ShortIds, State};
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::{Node, NodeAction};
+use crate::shard::Shared;
+use crate::support::SUPPORT;
+
+/// Time for which a link is down before it is reported. After a full partition heartbeats pass at
+/// once, and the next connection attempt follows within about two seconds.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+
+/// Time for which route digests show that a peer runs. A shard sends them to one peer after the
+/// other, so half a second is added for each peer.
+const DIGESTS_COUNT: Duration = Duration::from_secs(3);
+const DIGESTS_COUNT_EACH: Duration = Duration::from_millis(500);
+
+/// Time within which gossip suspects a member that no node hears. A member that is silent for
+/// longer and still alive is heard by other nodes.
+const SUSPECTED_WITHIN: Duration = Duration::from_secs(8);
+
+/// What does not get through to a peer that runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Fault {
+    tcp: bool,
+    udp: bool,
+}
+
+/// The way to one peer.
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    /// When the peer became known.
+    known_since: Moment,
+    is_reachable: bool,
+    /// The present fault, and since when there is one.
+    fault: Option<(Fault, Moment)>,
+    /// The log has a warning, and no line yet that the link is back.
+    is_logged: bool,
+}
+
+/// The ways to all peers.
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    peers: BTreeMap<NodeId, Link>,
+    /// Peers whose link has been down for long enough to report it.
+    pub(super) no_tcp: ShortIds,
+    pub(super) no_udp: ShortIds,
+}
+
+impl Link {
+    fn lasting_fault(&self, now: Moment) -> Option<Fault> {
+        self.fault.filter(|(_, since)| now.since(*since) >= REPORT_AFTER).map(|(fault, _)| fault)
+    }
+}
+
+impl Node {
+    /// Takes in how the links of the shards are. Call it some ten times a second or more.
+    pub fn observe_links(&mut self, now: Moment, shared: &[Shared]) {
+        let mut over_tcp: BTreeMap<NodeId, (bool, Moment)> = BTreeMap::new();
+        for state in shared.iter().flat_map(|shared| shared.links.items()) {
+            let (is_down, heard) = over_tcp.entry(state.node).or_default();
+            (*is_down, *heard) = (*is_down || state.is_down, state.heard.max(*heard));
+        }
+        let digests_count = DIGESTS_COUNT + DIGESTS_COUNT_EACH * self.members.peers.len() as u32;
+        let before = std::mem::take(&mut self.links.peers);
+        let is_peer = |member: &&Member| self.members.peers.iter().any(|peer| peer.id == member.id);
+        for member in self.gossip.members().filter(is_peer).filter(|_| !self.stopped) {
+            let fresh =
+                Link { known_since: now, is_reachable: true, fault: None, is_logged: false };
+            let mut link = before.get(&member.id).copied().unwrap_or(fresh);
+            let (tcp, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
+            self.heartbeats.set_unlinked(member.id, tcp);
+            let answered_at = self.heartbeats.answered_at(member.id).unwrap_or(link.known_since);
+            let udp = now.since(answered_at) >= SUPPORT;
+            // A peer that has crashed has no link that is down.
+            let runs = !udp
+                || (digests_at > answered_at + SUPPORT && now.since(digests_at) < digests_count)
+                || (member.state < State::Suspect && now.since(answered_at) >= SUSPECTED_WITHIN);
+            link.is_reachable = !tcp && !udp;
+            let since = link.fault.map_or(now, |(_, since)| since);
+            link.fault = (runs && !link.is_reachable).then_some((Fault { tcp, udp }, since));
+            if let Some(fault) = link.lasting_fault(now).filter(|_| !link.is_logged) {
+                link.is_logged = true;
+                self.actions.push_back(NodeAction::Warn(link_is_down(member, fault)));
+            } else if link.is_reachable && std::mem::take(&mut link.is_logged) {
+                let text = format!("the link to {} ({}) is up again", member.name, member.peer);
+                self.actions.push_back(NodeAction::Say(text));
+            }
+            self.links.peers.insert(member.id, link);
+        }
+        let named = |is_meant: fn(Fault) -> bool| -> ShortIds {
+            let peers = self.links.peers.iter();
+            let down = peers.filter(|(_, link)| link.lasting_fault(now).is_some_and(is_meant));
+            down.map(|(node, _)| *node).collect()
+        };
+        (self.links.no_tcp, self.links.no_udp) = (named(|of| of.tcp), named(|of| of.udp));
+        self.log_failovers(now);
+    }
+
+    /// Whether a peer has answered no heartbeat for a second, or TCP to or from it is down.
+    pub fn is_unreachable(&self, node: NodeId) -> bool {
+        let is_cut_there = || self.reports.of(node).is_some_and(|of| of.no_tcp.contains(self.me()));
+        self.links.peers.get(&node).is_some_and(|link| !link.is_reachable || is_cut_there())
+    }
+
+    /// Whether a peer has answered a heartbeat within the last second, so its report is recent.
+    pub fn hears(&self, node: NodeId) -> bool {
+        self.heartbeats.answered_at(node).is_some_and(|at| self.ticked.since(at) < SUPPORT)
+    }
+
+    /// Names of the peers that run, and to which a link has been down for a while.
+    pub(super) fn unlinked_names(&self) -> Vec<String> {
+        let Links { no_tcp, no_udp, .. } = &self.links;
+        let down = self.members().filter(|of| no_tcp.contains(of.id) || no_udp.contains(of.id));
+        down.map(|member| member.name.clone()).collect()
+    }
+}
+
+fn link_is_down(Member { name, peer, .. }: &Member, fault: Fault) -> String {
+    let (protocols, evidence) = match (fault.tcp, fault.udp) {
+        (true, true) => ("TCP and UDP", "other members reach it"),
+        (true, false) => ("TCP", "it answers heartbeats"),
+        (false, _) => ("UDP", "it runs"),
+    };
+    format!(
+        "the link to {name} ({peer}) is down for {protocols}, though {evidence}: check firewalls \
+         and routes; until then the two nodes do not support each other as leaders"
+    )
+}

@@ -1,0 +1,52 @@
+//! Nodes that replay their WAL: they take no part in gossip yet, but they are not dead.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_gossip::Member;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::{Node, NodeAction};
+
+/// Time between two announcements of a node that replays its WAL.
+const ANNOUNCE_EVERY: Duration = Duration::from_millis(500);
+
+/// Time for which an announcement counts: some are lost, and joining takes a moment.
+const ANNOUNCEMENT_COUNTS: Duration = Duration::from_secs(5);
+
+/// Who replays a WAL.
+#[derive(Debug, Default)]
+pub(super) struct Replays {
+    /// When this node next announces its own replay.
+    announce_at: Moment,
+    /// Until when the last announcement of a member counts, by its former id.
+    others: BTreeMap<NodeId, Moment>,
+}
+
+impl Node {
+    /// Takes the place of [`Self::advance`] while this node replays its WAL.
+    pub fn advance_replay(&mut self, now: Moment) {
+        self.warnings.begin_search(now);
+        if now >= self.replays.announce_at && !self.stopped {
+            self.replays.announce_at = now + ANNOUNCE_EVERY;
+            self.gossip.announce_replay(now);
+            self.pump(now);
+        }
+    }
+
+    pub(super) fn hear_of_replay(&mut self, now: Moment, former: NodeId) {
+        self.replays.others.retain(|_, until| now < *until);
+        if self.replays.others.insert(former, now + ANNOUNCEMENT_COUNTS).is_none() {
+            let name = self.members().find(|member| member.id == former).map(|of| &of.name);
+            let text = name.map(|name| format!("{name} was restarted, and replays its WAL"));
+            self.actions.extend(text.map(NodeAction::Say));
+        }
+    }
+
+    /// Whether a member was restarted, and joins once it has replayed its WAL.
+    pub fn is_replaying(&self, member: &Member) -> bool {
+        let until = self.replays.others.get(&member.id);
+        until.is_some_and(|until| self.ticked < *until) && !self.hears(member.id)
+    }
+}

@@ -1,0 +1,73 @@
+//! Which followers of the slots led here count as replicas.
+//!
+//! A leader asks its followers for their versions after each election, transfer and late
+//! acknowledgement. Such a follower is *unconfirmed*: it counts as it did before, so that the
+//! counts neither flicker during rebalancing nor call a replica complete too early.
+
+use std::collections::BTreeMap;
+
+use piccolo_ring::group::Group;
+use piccolo_schema::ids::{NodeId, Slot};
+
+use crate::slot_set::SlotSet;
+
+/// What the previous census found.
+#[derive(Debug, Default)]
+pub(super) struct Followers {
+    /// By follower, the slots in which it was out of reach or needed a snapshot, and has not
+    /// acknowledged a change of the leader's term since.
+    behind: BTreeMap<NodeId, SlotSet>,
+    /// Slots with an unconfirmed voter.
+    unconfirmed: SlotSet,
+}
+
+/// The voters of one slot, the leader included.
+pub(super) struct Replicas {
+    /// Those that are not behind.
+    pub(super) complete: usize,
+    /// Those of them that have not been unconfirmed for two censuses in a row.
+    pub(super) current: usize,
+    /// A voter within reach is behind or unconfirmed.
+    pub(super) is_catching_up: bool,
+}
+
+impl Followers {
+    /// Counts the replicas of a slot that is led here.
+    pub(super) fn count(&mut self, group: &Group, is_here: &dyn Fn(NodeId) -> bool) -> Replicas {
+        let (slot, config) = (group.slot(), group.config());
+        for (node, slots) in &mut self.behind {
+            if !config.has(*node) || (is_here(*node) && group.is_synced(*node)) {
+                slots.remove(slot);
+            }
+        }
+        let copying = group.lacking().chain(group.snapshots().map(|(node, ..)| node));
+        let away = config.voters.iter().copied().filter(|node| !is_here(*node));
+        for node in copying.chain(away).chain(config.learners.iter().copied()) {
+            self.behind.entry(node).or_default().insert(slot);
+        }
+        let (mut complete, mut unconfirmed, mut is_catching_up) = (1, 0, false);
+        for node in config.voters.iter().copied().filter(|node| *node != group.leader()) {
+            let lags = is_here(node) && !group.is_synced(node);
+            is_catching_up |= lags;
+            if !self.behind.get(&node).is_some_and(|slots| slots.contains(slot)) {
+                complete += 1;
+                unconfirmed += usize::from(lags);
+            }
+        }
+        let late = if self.unconfirmed.contains(slot) { unconfirmed } else { 0 };
+        self.unconfirmed.set(slot, unconfirmed > 0);
+        Replicas { complete, current: complete - late, is_catching_up }
+    }
+
+    /// The slot is not led here, or has no quorum.
+    pub(super) fn forget(&mut self, slot: Slot) {
+        self.behind.values_mut().for_each(|slots| slots.remove(slot));
+        self.unconfirmed.remove(slot);
+    }
+
+    /// Followers that are behind in some slot.
+    pub(super) fn behind(&mut self) -> impl Iterator<Item = NodeId> {
+        self.behind.retain(|_, slots| !slots.is_empty());
+        self.behind.keys().copied()
+    }
+}

@@ -1,0 +1,83 @@
+//! Whether TCP gets through to each peer. Heartbeats are datagrams and cannot tell.
+//!
+//! A link counts as down only while connection attempts fail. The kernel of an overloaded peer
+//! still accepts connections, so a peer that is slow to answer the hello is never down. A link that
+//! breaks while open is closed by `TCP_USER_TIMEOUT`; route digests keep it from being idle.
+
+use std::time::Duration;
+
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::Peers;
+use super::link::{Direction, Link};
+use super::peer::{LANES, LinkEnd};
+use crate::measures::peers::LinkState;
+use crate::shard::context::Context;
+use crate::shard::stream::StreamKey;
+
+/// Time of failed attempts after which a link is down. A lost SYN is repeated after one second.
+const DOWN_AFTER: Duration = Duration::from_millis(1500);
+
+/// Time that one check adds at most: a stall of this shard says nothing about the network.
+const CHECK_MAX: Duration = Duration::from_millis(100);
+
+impl LinkEnd {
+    fn is_down(&self) -> bool {
+        self.failing >= DOWN_AFTER
+    }
+
+    /// The peer has not answered the hello in time.
+    pub(super) fn note_timeout(&mut self) {
+        if self.connected && !self.is_down() {
+            self.failing = Duration::ZERO;
+        }
+    }
+}
+
+impl Peers {
+    /// The TCP handshake of a link that this shard opens is complete.
+    pub(crate) fn connected(&mut self, key: StreamKey) {
+        if let Some(end) = self.end_of(key) {
+            end.connected = true;
+        }
+    }
+
+    /// The end of an outbound link.
+    pub(super) fn end_of(&mut self, key: StreamKey) -> Option<&mut LinkEnd> {
+        let Some(Link { direction: Direction::Out(link), .. }) = self.links.get(key) else {
+            return None;
+        };
+        self.end(link.node, link.lane)
+    }
+
+    /// Route digests of a peer have arrived, so it runs and its TCP gets through.
+    pub(crate) fn note_digests(&mut self, node: NodeId, now: Moment) {
+        if let Some(peer) = self.nodes.iter_mut().find(|peer| peer.id == node) {
+            peer.heard = now;
+        }
+    }
+
+    /// Adds the time since the last check to the links that are not connected, and publishes them.
+    pub(super) fn check_reachability(&mut self, context: &Context) {
+        let now = context.now.moment;
+        let passed = now.since(std::mem::replace(&mut self.checked, now)).min(CHECK_MAX);
+        for peer in &mut self.nodes {
+            for lane in LANES {
+                let end = peer.end(lane);
+                if end.open {
+                    end.failing = Duration::ZERO;
+                } else if !end.connected {
+                    end.failing += passed;
+                }
+            }
+        }
+        let states = self.nodes.iter().map(|peer| LinkState {
+            node: peer.id,
+            is_down: peer.ordinary.is_down() || peer.bulk.is_down(),
+            heard: peer.heard,
+        });
+        // If the node is reading, the next check publishes.
+        context.published().links.try_publish(states);
+    }
+}
