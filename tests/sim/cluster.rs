@@ -6,9 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use piccolo_engine::node::{Keeps, Node, NodeConfig, Observed};
+use piccolo_engine::admin::Status;
+use piccolo_engine::admin::status::ReactorCounts;
+use piccolo_engine::io::status::{self, RouteTable};
+use piccolo_engine::node::{Keeps, Node, NodeConfig, Observed, Progress};
 use piccolo_engine::shard::{Control, MeshBatch, Shard, ShardConfig, Shared, StreamKey};
-use piccolo_gossip::{Config, Gossip, Keys, Me, Report, Start};
+use piccolo_gossip::{Config, Gossip, Keys, Me, Start};
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::limits::PROTOCOL;
@@ -20,6 +23,9 @@ use crate::timeline::{LifeId, Timeline};
 
 /// Wall time when the world begins: some day in 2023.
 const WALL_START_MILLIS: u64 = 1_700_000_000_000;
+
+/// Time between two reports of a node, as in its reactor.
+const LOOK: Duration = Duration::from_millis(50);
 
 /// A machine that may run a node.
 #[derive(Debug)]
@@ -40,6 +46,10 @@ pub struct Host {
     pub lives: u64,
     /// Nothing runs before then.
     pub paused_until: Moment,
+    /// No shard runs before then; the reactor does.
+    pub stalled_until: Moment,
+    /// Time that a process takes to replay its WAL.
+    pub replay_takes: Duration,
 }
 
 impl Host {
@@ -54,6 +64,8 @@ impl Host {
             drive: None,
             lives: 0,
             paused_until: Moment(0),
+            stalled_until: Moment(0),
+            replay_takes: Duration::ZERO,
         }
     }
 
@@ -125,6 +137,12 @@ pub struct Life {
     /// Its clock is ahead of the world's by so many microseconds.
     epoch: u64,
     last: Observed,
+    /// When it last reported.
+    looked: Moment,
+    progress: Progress,
+    pub(crate) routes: RouteTable,
+    /// It replays its WAL until then.
+    pub(crate) replays_until: Moment,
     /// A slot that was not as it should be when this was asked last.
     pub(crate) misplaced: Cell<Option<Slot>>,
 }
@@ -213,6 +231,10 @@ impl Life {
             log: None,
             epoch,
             last,
+            looked: Moment(0),
+            progress: Progress::default(),
+            routes: RouteTable::default(),
+            replays_until: time.now + host.replay_takes,
             misplaced,
         }
     }
@@ -239,11 +261,22 @@ impl Life {
             self.last = observed;
             self.node_at = now;
         }
-        self.node.observe(self.clock(now).moment, observed);
-        if let memory_max @ 1.. = self.shared[0].memory_bytes_max.get() {
-            let memory = self.shared.iter().map(|shared| shared.bytes.get()).sum();
-            self.node.report(Report { memory, memory_max, ..Report::default() });
+        let moment = self.clock(now).moment;
+        self.node.observe(moment, observed);
+        let is_due = now.since(self.looked) >= LOOK;
+        if is_due {
+            self.looked = now;
+            self.node.observe_links(moment, &self.shared);
         }
+        if is_due || self.shared[0].memory_bytes_max.get() > 0 {
+            let elsewhere = self.node.others_move();
+            self.node.report(status::report(&self.shared, elsewhere, &mut self.progress, moment));
+        }
+    }
+
+    /// What its admin listener would show, without the data directory.
+    pub fn status(&self) -> Status {
+        status::status(&self.node, &self.routes, &self.shared, 0, &ReactorCounts::default())
     }
 
     /// Slots that this process has begun to send to others as a whole.

@@ -20,6 +20,7 @@ pub mod reply;
 pub mod seeds;
 pub mod sharing;
 pub mod slots;
+pub mod status_check;
 pub mod table;
 pub mod timeline;
 pub mod traffic;

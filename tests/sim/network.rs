@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_engine::shard::StreamKey;
 use piccolo_schema::time::Moment;
@@ -9,6 +10,9 @@ use piccolo_schema::time::Moment;
 use crate::faults::Weather;
 use crate::history::LARGE_PADDING;
 use crate::timeline::{Event, LifeId, Timeline};
+
+/// `TCP_USER_TIMEOUT` of the links of a node.
+const USER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Who holds one end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +53,8 @@ struct Way {
     bytes: usize,
     /// When the last piece arrives: the next comes later.
     last: Moment,
+    /// Since when a TCP cut has held up the first piece.
+    blocked_since: Option<Moment>,
 }
 
 /// A connection: the end that opened it first.
@@ -69,6 +75,11 @@ pub struct Network {
     pub weather: Weather,
     /// Nothing gets from the first host to the second.
     pub cuts: BTreeSet<(usize, usize)>,
+    /// Connections that the first host opens to the second carry nothing in either direction, as
+    /// when a firewall drops a port. Datagrams pass.
+    pub tcp_cuts: BTreeSet<(usize, usize)>,
+    /// No datagram gets from the first host to the second. Connections pass.
+    pub udp_cuts: BTreeSet<(usize, usize)>,
     connections: BTreeMap<u64, Connection>,
     number: u64,
     /// Padding of large values that has arrived, in bytes, by the hosts it went from and to.
@@ -78,8 +89,13 @@ pub struct Network {
 impl Network {
     /// A network without connections.
     pub fn new(weather: Weather) -> Self {
-        let (cuts, connections, carried) = Default::default();
-        Self { weather, cuts, connections, number: 0, carried }
+        let (cuts, tcp_cuts, udp_cuts, connections, carried) = Default::default();
+        Self { weather, cuts, tcp_cuts, udp_cuts, connections, number: 0, carried }
+    }
+
+    /// Ends all cuts.
+    pub fn heal(&mut self) {
+        (self.cuts, self.tcp_cuts, self.udp_cuts) = Default::default();
     }
 
     /// Sends a datagram.
@@ -118,7 +134,30 @@ impl Network {
                 (Some(from), Some(to)) => self.cuts.contains(&(from, to)),
                 _ => false,
             }
-        })
+        }) || self.is_tcp_cut(id)
+    }
+
+    fn is_tcp_cut(&self, id: u64) -> bool {
+        let hosts = self.connections.get(&id).and_then(|it| it.hosts[0].zip(it.hosts[1]));
+        hosts.is_some_and(|hosts| self.tcp_cuts.contains(&hosts))
+    }
+
+    /// Returns the sender if a TCP cut has held up its bytes for so long that its kernel gives up.
+    /// What is under way is then lost. The other end learns of it after the cut.
+    pub fn time_out(&mut self, time: &mut Timeline, id: u64, towards: usize) -> Option<End> {
+        let is_tcp_cut = self.is_tcp_cut(id);
+        let connection = self.connections.get_mut(&id).filter(|_| is_tcp_cut)?;
+        let (sender, way) = (connection.ends[1 - towards], &mut connection.ways[towards]);
+        if way.bytes == 0
+            || sender == End::Gone
+            || time.now.since(*way.blocked_since.get_or_insert(time.now)) < USER_TIMEOUT
+        {
+            return None;
+        }
+        way.pieces.clear();
+        way.bytes = 0;
+        self.close(time, id, 1 - towards);
+        Some(sender)
     }
 
     /// Bytes that may be written now towards an end.
@@ -155,6 +194,7 @@ impl Network {
         let connection = self.connections.get_mut(&id)?;
         let way = &mut connection.ways[at];
         let piece = way.pieces.pop_front()?;
+        way.blocked_since = None;
         if let Piece::Bytes(bytes) = &piece {
             way.bytes -= bytes.len();
             if let (Some(from), Some(to)) = (connection.hosts[1 - at], connection.hosts[at]) {

@@ -95,6 +95,9 @@ impl World {
         let deadline = life.world_time(life.shards[shard].shard.deadline());
         let routes = life.shards[shard].shard.take_routes();
         life.shards[shard].turn_at = deadline.max(now + pause);
+        for route in &routes {
+            life.node.observe_leader(clock.moment, life.routes.learn(route), route.leader);
+        }
         life.observe(now);
         self.checkers.learn(&routes);
         self.take_node_actions(host);
@@ -128,7 +131,7 @@ impl World {
                         self.network.close(&mut self.time, connection, end);
                     }
                 }
-                Action::Warn(text) => self.said.push((id.host, text)),
+                Action::Warn(text) => self.warn(id.host, text),
             }
         }
     }

@@ -15,6 +15,7 @@ use crate::faults::Weather;
 use crate::history::History;
 use crate::network::{End, Network, Piece};
 use crate::sharing::Sharing;
+use crate::status_check::StatusCheck;
 use crate::timeline::{Event, LifeId, Timeline};
 
 /// Time between two looks at some of the slots.
@@ -50,6 +51,10 @@ pub struct World {
     pub checkers: Checkers,
     /// What nodes told their operators: (host, text).
     pub said: Vec<(usize, String)>,
+    /// Those of them that are warnings.
+    pub warned: Vec<(usize, String)>,
+    /// Checks `status` and `/readyz`, if set.
+    pub status_check: Option<StatusCheck>,
     /// Processes that stopped by themselves.
     pub stops: Vec<(usize, Stop)>,
     checked: Moment,
@@ -80,6 +85,8 @@ impl World {
             sharing: Sharing::default(),
             checkers: Checkers::default(),
             said: Vec::new(),
+            warned: Vec::new(),
+            status_check: None,
             stops: Vec::new(),
         }
     }
@@ -124,6 +131,16 @@ impl World {
     /// Runs nothing on a host for so long.
     pub fn pause(&mut self, host: usize, span: Duration) {
         self.hosts[host].paused_until = self.time.now + span;
+    }
+
+    /// Runs no shard of a host for so long, as under overload. Its reactor and its kernel go on.
+    pub fn stall_shards(&mut self, host: usize, span: Duration) {
+        self.hosts[host].stalled_until = self.time.now + span;
+    }
+
+    pub(crate) fn warn(&mut self, host: usize, text: String) {
+        self.warned.push((host, text.clone()));
+        self.said.push((host, text));
     }
 
     /// Tears one connection between nodes.
@@ -182,6 +199,7 @@ impl World {
         if self.time.now.since(self.checked) >= CHECK {
             self.checked = self.time.now;
             self.check();
+            self.check_status();
         }
         true
     }
@@ -202,15 +220,21 @@ impl World {
                 look(log.at.max(drive.stuck_until), Thread::Log);
             }
             for (shard, desk) in life.shards.iter().enumerate() {
-                look(desk.turn_at, Thread::Shard(shard));
+                look(desk.turn_at.max(host.stalled_until), Thread::Shard(shard));
             }
         }
         first
     }
 
     fn happen(&mut self, event: Event) {
+        if let Event::Opening(id) = event {
+            self.complete_handshake(id);
+        }
         if let Some(host) = self.host_of(&event) {
-            let paused_until = self.hosts[host].paused_until;
+            let Host { mut paused_until, stalled_until, .. } = self.hosts[host];
+            if !matches!(event, Event::Datagram { .. }) {
+                paused_until = paused_until.max(stalled_until);
+            }
             if paused_until > self.time.now {
                 return self.time.plan(paused_until, event);
             }
@@ -250,12 +274,17 @@ impl World {
     fn datagram(&mut self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
         let (Some(source), Some(target)) = (host_at(from), host_at(to)) else { return };
         let now = self.time.now;
-        if self.network.cuts.contains(&(source, target)) {
+        if self.network.cuts.contains(&(source, target))
+            || self.network.udp_cuts.contains(&(source, target))
+        {
             return;
         }
         let Some(life) = self.hosts.get_mut(target).and_then(|host| host.life.as_mut()) else {
             return;
         };
+        if now < life.replays_until {
+            return;
+        }
         let moment = life.clock(now).moment;
         // A reject is counted inside: old lives and strangers are a part of the game.
         drop(life.node.receive(moment, from, bytes));
@@ -267,7 +296,11 @@ impl World {
         let life = self.life(host);
         let moment = life.clock(now).moment;
         life.observe(now);
-        life.node.advance(moment);
+        if now < life.replays_until {
+            life.node.advance_replay(moment);
+        } else {
+            life.node.advance(moment);
+        }
         self.take_node_actions(host);
     }
 
@@ -275,8 +308,9 @@ impl World {
         let now = self.time.now;
         loop {
             let Some(life) = &mut self.hosts[host].life else { return };
-            life.node_at =
-                life.world_time(life.node.deadline()).max(now + Duration::from_micros(1));
+            let step_micros = if now < life.replays_until { 50_000 } else { 1 };
+            let next_step = Moment((now.0 + 1).next_multiple_of(step_micros));
+            life.node_at = life.world_time(life.node.deadline()).max(next_step);
             let Some(action) = life.node.next_action() else { return };
             let id = life.id;
             match action {
@@ -297,7 +331,8 @@ impl World {
                     self.wake_log(host);
                 }
                 NodeAction::Control(control) => self.tell_shards(id, &control),
-                NodeAction::Say(text) | NodeAction::Warn(text) => self.said.push((host, text)),
+                NodeAction::Say(text) => self.said.push((host, text)),
+                NodeAction::Warn(text) => self.warn(host, text),
                 NodeAction::Stop(why) => {
                     let left = why == Stop::Left;
                     self.stops.push((host, why));
@@ -324,6 +359,35 @@ impl World {
         }
         self.tell_shards(id, &Control::EndClients);
         self.time.plan_in(Duration::from_millis(20), Event::Stopping(id));
+    }
+
+    /// The kernel of a host completes the TCP handshake even while its process stands still.
+    fn complete_handshake(&mut self, id: u64) {
+        let passes = !self.network.is_cut(id, 0) && !self.network.is_cut(id, 1);
+        let ends = self.network.get_mut(id).map(|connection| connection.ends);
+        if let Some([End::Shard(opener, shard, key), End::Opening(host)]) = ends
+            && passes
+            && self.hosts[host].life.is_some()
+            && let Some(life) = self.alive(opener)
+        {
+            life.shards[usize::from(shard)].shard.connected(key);
+        }
+    }
+
+    /// Closes the socket of a sender whose kernel gives up on the connection.
+    fn time_out(&mut self, id: u64, towards: usize) {
+        let now = self.time.now;
+        if let Some(End::Shard(sender, shard, key)) =
+            self.network.time_out(&mut self.time, id, towards)
+            && let Some(life) = self.alive(sender)
+        {
+            let clock = life.clock(now);
+            let desk = &mut life.shards[usize::from(shard)];
+            desk.shard.set_now(clock);
+            desk.shard.closed(key);
+            desk.sockets.remove(&key);
+            self.soon(sender, usize::from(shard));
+        }
     }
 
     fn opening(&mut self, id: u64) {
@@ -359,6 +423,7 @@ impl World {
 
     fn arrival(&mut self, id: u64, end: usize) {
         if self.network.is_cut(id, end) {
+            self.time_out(id, end);
             return self.time.plan_in(Duration::from_millis(200), Event::Arrival(id, end));
         }
         let now = self.time.now;

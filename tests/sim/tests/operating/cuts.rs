@@ -1,0 +1,118 @@
+//! Only TCP or only UDP is cut.
+
+use piccolo_sim::for_seeds;
+
+use super::*;
+
+const ALL: usize = Slot::COUNT as usize;
+
+/// Node 0 is cut off from the other two as `cut` says, with clients or without.
+fn others_take_over(seed: u64, protocol: &str, cut: fn(&mut World, usize)) {
+    let mut world = cluster(seed, 3, 3, false);
+    world.add_busy_clients(3 * (seed % 2) as usize, &[0, 1, 2], 10);
+    world.run(SECOND);
+    for other in [1, 2] {
+        cut(&mut world, other);
+    }
+    world.run_until("the others serve all", 8 * SECOND, |world| leased_by(world, &[1, 2]) == ALL);
+    world.run(6 * SECOND);
+    assert_eq!((leased_by(&mut world, &[0]), leased_by(&mut world, &[1, 2])), (0, ALL));
+    for (host, expected) in [(0, Grade::Down), (1, Grade::Degraded), (2, Grade::Degraded)] {
+        let (grade, text) = status_at(&mut world, host);
+        let names_link = text.contains("node-0") && text.contains(&format!(" ({protocol})"));
+        assert!(grade == expected && names_link, "host {host}: {grade:?}: {text}");
+        assert!(!text.contains("wait") && !text.contains("start "), "host {host}: {text}");
+        let not_ready = world.life(host).node.not_ready_because();
+        assert_eq!(not_ready.is_some(), host == 0, "host {host}: {not_ready:?}");
+    }
+    let warning = format!("is down for {protocol}, though");
+    assert!((0..3).any(|host| has_warned(&world, host, &warning)), "{:?}", world.warned);
+    assert!(world.has_said(1, "failover: "), "{:?}", world.said);
+    world.network.heal();
+    settles_and_says_so(&mut world);
+    assert!((0..3).any(|host| world.has_said(host, "is up again")));
+    world.quiet_clients();
+    world.audit();
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn others_take_over_when_tcp_is_cut() {
+    let name = "others_take_over_when_tcp_is_cut";
+    for_seeds(name, SEEDS, |seed| {
+        others_take_over(seed, "TCP", |world, other| {
+            world.network.tcp_cuts.extend([(0, other), (other, 0)]);
+        });
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn others_take_over_when_a_node_accepts_no_connection() {
+    let name = "others_take_over_when_a_node_accepts_no_connection";
+    for_seeds(name, SEEDS, |seed| {
+        others_take_over(seed, "TCP", |world, other| world.network.tcp_cuts.extend([(other, 0)]));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn others_take_over_when_a_node_can_open_no_connection() {
+    let name = "others_take_over_when_a_node_can_open_no_connection";
+    for_seeds(name, SEEDS, |seed| {
+        others_take_over(seed, "TCP", |world, other| world.network.tcp_cuts.extend([(0, other)]));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn others_take_over_when_udp_is_cut() {
+    let name = "others_take_over_when_udp_is_cut";
+    for_seeds(name, SEEDS, |seed| {
+        others_take_over(seed, "UDP", |world, other| {
+            world.network.udp_cuts.extend([(0, other), (other, 0)]);
+        });
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_cut_between_two_nodes_is_named_by_all_and_costs_no_lease() {
+    let name = "a_cut_between_two_nodes_is_named_by_all_and_costs_no_lease";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 3, 3, false);
+        world.add_busy_clients(3, &[2], 10);
+        let before = world.served_by();
+        world.network.tcp_cuts.extend([(0, 1), (1, 0)]);
+        world.run(12 * SECOND);
+        assert_eq!((world.served_by(), leased_by(&mut world, &[0, 1, 2])), (before, ALL));
+        for host in 0..3 {
+            let (grade, text) = status_at(&mut world, host);
+            assert!(grade != Grade::Ok && text.contains("node-0 to node-1 (TCP)"), "{text}");
+        }
+        assert!(world.history.errors.is_empty(), "{}", world.describe());
+        world.network.heal();
+        settles_and_says_so(&mut world);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_overloaded_node_keeps_its_leases() {
+    let name = "an_overloaded_node_keeps_its_leases";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 3, 3, false);
+        let before = leased_by(&mut world, &[0]);
+        world.stall_shards(0, 60 * SECOND);
+        // Links to a shard that reads nothing time out, and cannot be opened again.
+        for link in world.network.links() {
+            world.network.reset(&mut world.time, link);
+        }
+        for _ in 0..65 {
+            world.run(SECOND);
+            assert_eq!(leased_by(&mut world, &[0]), before, "{}", world.describe());
+        }
+        assert_eq!(world.warned, []);
+        settles_and_says_so(&mut world);
+    });
+}

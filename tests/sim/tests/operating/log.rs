@@ -1,0 +1,46 @@
+//! What the log says of failures, and that it warns of nothing else.
+
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+
+use super::*;
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_log_tells_of_a_death_the_failover_and_the_new_replicas() {
+    let name = "the_log_tells_of_a_death_the_failover_and_the_new_replicas";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 4, 3, false);
+        let led = leased_by(&mut world, &[3]);
+        world.kill(3);
+        world.run(45 * SECOND);
+        world.settle(60 * SECOND);
+        world.run(2 * SECOND);
+        for host in 0..3 {
+            assert!(has_warned(&world, host, ") is dead"), "{:?}", world.warned);
+            let failover = format!("failover: {led} slots of node-3 got a new leader");
+            for line in [&failover, "fewer than 3 replicas of", "has 3 replicas now"] {
+                assert!(world.has_said(host, line), "host {host}: no {line:?} in {:?}", world.said);
+            }
+        }
+        assert_eq!(world.warned.len(), 3, "{:?}", world.warned);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_rolling_restart_causes_no_warning_and_no_failover() {
+    let name = "a_rolling_restart_causes_no_warning_and_no_failover";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 3, 3, seed % 2 == 0);
+        world.add_busy_clients(3, &[0, 1, 2], 10);
+        for host in 0..3 {
+            world.terminate(host);
+            world.drain(&[host]);
+            world.start(host, &Begin::Join(vec![0, 1, 2]));
+            settles_and_says_so(&mut world);
+        }
+        assert_eq!(world.warned, []);
+        assert!((0..3).all(|host| !world.has_said(host, "failover")), "{:?}", world.said);
+    });
+}
