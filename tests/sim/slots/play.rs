@@ -15,6 +15,7 @@ use rand::{RngExt, SeedableRng};
 use super::Trouble;
 use crate::cluster::Begin;
 use crate::faults::Weather;
+use crate::status_check::StatusCheck;
 use crate::world::{World, begin_all};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -116,6 +117,7 @@ impl Play {
         world.sharing.has_collections = seed % 4 >= 2;
         let keys = if world.sharing.has_collections { 4..=12 } else { 1..=5 };
         world.add_sharing_clients(rng.random_range(4..=8), &hosts, rng.random_range(keys));
+        world.status_check = Some(StatusCheck::default());
         let (outcome, tears, thin) = (Outcome::default(), false, false);
         let mut play = Self { world, copies, sync, has_first_disk: true, outcome, tears, thin };
         play.note(0, &format!("{nodes} nodes, {copies} copies, shards {shards:?}, sync {sync:?}"));
@@ -260,9 +262,24 @@ impl Play {
             let span = self.world.time.micros(200_000..=most * 1000);
             self.world.pause(victim, span);
         }
+        if trouble == Trouble::ShardStall {
+            let span = self.world.time.micros(200_000..=most * 1000);
+            self.world.stall_shards(victim, span);
+        }
         self.world.network.cuts.extend(trouble.cuts(victim, others));
+        if matches!(trouble, Trouble::TcpCut | Trouble::UdpCut) {
+            let shapes = [Trouble::CutOff, Trouble::Deaf, Trouble::Mute, Trouble::Apart];
+            let ways = shapes[self.world.time.below(shapes.len())].cuts(victim, others);
+            if trouble == Trouble::TcpCut {
+                self.world.network.tcp_cuts.extend(ways);
+                // Links take some seconds to time out.
+                self.run(0, most);
+            } else {
+                self.world.network.udp_cuts.extend(ways);
+            }
+        }
         self.run(200, most);
-        self.world.network.cuts.clear();
+        self.world.network.heal();
         self.run(0, 4000);
     }
 

@@ -21,6 +21,12 @@ pub enum Trouble {
     Mute,
     /// Two nodes do not hear each other.
     Apart,
+    /// TCP to a node, from it, or both is cut, while UDP passes.
+    TcpCut,
+    /// UDP to a node, from it, or both is cut, while TCP passes.
+    UdpCut,
+    /// The shards of a node stand still, while its heartbeats go on.
+    ShardStall,
     /// Some machines lose their power, and are started again.
     PowerCut,
     /// All do.
@@ -50,7 +56,7 @@ impl Trouble {
     ];
 
     /// Those of any node.
-    pub const COMMON: [Self; 8] = [
+    pub const COMMON: [Self; 11] = [
         Self::Crash,
         Self::Restart,
         Self::Join,
@@ -59,6 +65,9 @@ impl Trouble {
         Self::Deaf,
         Self::Mute,
         Self::Apart,
+        Self::TcpCut,
+        Self::UdpCut,
+        Self::ShardStall,
     ];
 
     /// Which ways are cut between the one whom it befalls and the other nodes.
