@@ -75,6 +75,7 @@ struct Report {
   behind @25 :List(UInt32); # their replica of a slot led here is incomplete or out of reach
   noTcp @26 :List(UInt32);  # the sender cannot open a link to them, though they run
   noUdp @27 :List(UInt32);  # they answer no heartbeat of the sender, though they run
+  stalled @28 :Bool;       # one of its shards has not run for seconds
 }
 
 struct Support {

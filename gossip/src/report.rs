@@ -59,6 +59,8 @@ pub struct Report {
     pub no_tcp: ShortIds,
     /// Members that run, and answer none of its heartbeats.
     pub no_udp: ShortIds,
+    /// Whether one of its shards has not run for seconds, so that its counts are old.
+    pub stalled: bool,
 }
 
 /// What clients asked of a node in the last second.
@@ -112,6 +114,7 @@ impl Report {
             to.set_connections(load.connections);
         }
         to.set_lasting(self.lasting);
+        to.set_stalled(self.stalled);
         to.set_under_replicated(self.under_replicated);
         self.behind.write(|count| to.reborrow().init_behind(count));
         self.no_tcp.write(|count| to.reborrow().init_no_tcp(count));
@@ -134,6 +137,7 @@ impl Report {
             pauses: from.get_pauses(),
             databases,
             lasting: from.get_lasting(),
+            stalled: from.get_stalled(),
             under_replicated: from.get_under_replicated(),
             behind: ShortIds::read(from.get_behind()),
             no_tcp: ShortIds::read(from.get_no_tcp()),
@@ -193,6 +197,7 @@ pub(crate) mod tests {
             disk_trouble: u8::MAX,
             databases: [(u64::MAX, u64::MAX - 1); _],
             lasting: u64::MAX,
+            stalled: true,
             under_replicated: u16::MAX,
             behind: ids(0),
             no_tcp: ids(8),

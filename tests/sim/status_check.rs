@@ -15,8 +15,9 @@ use crate::cluster::Life;
 use crate::timeline::LifeId;
 use crate::world::World;
 
-/// Time for which a node may say OK of a slot that is not served or lacks a replica.
-const OK_LAG_MAX: Duration = Duration::from_secs(3);
+/// Time for which a node may say OK of a slot that is not served or lacks a replica: a link
+/// times out after 3 s.
+const OK_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// Time for which it may say ready without an up-to-date replica: a link times out after 3 s, and a
 /// node waits 5 s for a leader.

@@ -254,6 +254,9 @@ pub struct NodeHealth {
     /// Whether it reads its log.
     #[serde(default)]
     pub loading: bool,
+    /// Whether one of its shards has not run for seconds.
+    #[serde(default)]
+    pub stalled: bool,
     /// What is wrong with its disk.
     pub disk_trouble: Option<DiskState>,
     /// None from a version that does not tell it.

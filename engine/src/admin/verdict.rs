@@ -66,6 +66,7 @@ impl Verdict {
         findings.extend(links::described(cluster).map(|text| Grade::Degraded.since(text)));
         findings.extend(two_clusters(cluster));
         findings.extend(cluster.nodes.iter().filter_map(disk));
+        findings.extend(cluster.nodes.iter().filter_map(stall));
         findings.extend(diskless(cluster));
         findings.extend(absences(cluster, members));
         findings.extend(cluster.nodes.iter().filter_map(memory));
@@ -242,6 +243,17 @@ fn disk(node: &NodeHealth) -> Option<Finding> {
     let trouble = node.disk_trouble.map(|state| disk_in_words(&node.name, state));
     let loading = node.loading.then(|| format!("{} reads its log", node.name));
     trouble.or(loading).map(|text| Grade::Degraded.since(text))
+}
+
+/// The node answers heartbeats and keeps its leases, so nothing else shows it.
+fn stall(node: &NodeHealth) -> Option<Finding> {
+    node.stalled.then(|| {
+        Grade::Degraded.since(format!(
+            "a shard of {} has not run for seconds, and commands for its keys wait: see the \
+             node's slow log and the load of its machine",
+            node.name
+        ))
+    })
 }
 
 /// How the disk of the node of this name is, and what to do about it.

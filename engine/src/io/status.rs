@@ -145,6 +145,7 @@ fn health(member: &Member, report: &Report, room: impl Fn(Database) -> Option<u6
         memory_limit_bytes: report.memory_max,
         evicts: report.evicts,
         loading: report.loading,
+        stalled: report.stalled,
         disk_trouble: (report.disk_trouble > 0).then(|| DiskState::of(report.disk_trouble.into())),
         load: report.load.map(Into::into),
         databases: databases.collect(),

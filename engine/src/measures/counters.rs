@@ -193,6 +193,8 @@ pub struct Shared {
     /// Nodes whose replica of a slot led here is incomplete or out of reach.
     pub(crate) followers_behind: PeerList<NodeId>,
     pub(crate) links: PeerList<LinkState>,
+    /// When the shard last checked its links, in microseconds; it does so every 50 ms.
+    pub(crate) links_checked: Gauge,
     /// How long commands took, by [`Path`].
     pub durations: [SharedDurations; Path::ALL.len()],
 }

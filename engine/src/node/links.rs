@@ -24,6 +24,9 @@ const DIGESTS_COUNT_EACH: Duration = Duration::from_millis(500);
 /// longer and still alive is heard by other nodes.
 const SUSPECTED_WITHIN: Duration = Duration::from_secs(8);
 
+/// Time without a check of its links after which a shard counts as stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+
 /// What does not get through to a peer that runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Fault {
@@ -50,6 +53,8 @@ pub(super) struct Links {
     /// Peers whose link has been down for long enough to report it.
     pub(super) no_tcp: ShortIds,
     pub(super) no_udp: ShortIds,
+    /// A shard does not run, so it neither serves nor updates its links and counts.
+    pub(super) is_stalled: bool,
 }
 
 impl Link {
@@ -61,6 +66,9 @@ impl Link {
 impl Node {
     /// Takes in how the links of the shards are. Call it some ten times a second or more.
     pub fn observe_links(&mut self, now: Moment, shared: &[Shared]) {
+        let checked = shared.iter().map(|shared| shared.links_checked.get()).filter(|at| *at > 0);
+        self.links.is_stalled =
+            checked.min().is_some_and(|at| now.since(Moment(at)) >= STALLED_AFTER);
         let mut over_tcp: BTreeMap<NodeId, (bool, Moment)> = BTreeMap::new();
         for state in shared.iter().flat_map(|shared| shared.links.items()) {
             let (is_down, heard) = over_tcp.entry(state.node).or_default();

@@ -32,6 +32,8 @@ impl Node {
             Some("no cluster found yet".into())
         } else if self.leaving {
             Some("leaving".into())
+        } else if self.links.is_stalled {
+            Some("a shard has not run for seconds: see `SLOWLOG GET` and the load".into())
         } else if let Some(awaited) = self.awaited() {
             Some(awaited)
         } else if unrouted > 0 {

@@ -7,6 +7,7 @@ use piccolo_gossip::{Question, Report};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use super::links::Links;
 use super::{Node, NodeAction};
 use crate::shard::Control;
 use crate::support::Ask;
@@ -35,7 +36,7 @@ impl Reports {
 fn is_urgent(before: &Report, after: &Report) -> bool {
     let deeds =
         |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
-    let named = |of: &Report| (of.behind, of.no_tcp, of.no_udp);
+    let named = |of: &Report| (of.behind, of.no_tcp, of.no_udp, of.stalled);
     deeds(before) != deeds(after) || named(before) != named(after)
 }
 
@@ -43,8 +44,9 @@ impl Node {
     /// Tells how this node is. Whether it is ready and whether moves are paused it knows itself.
     pub fn report(&mut self, report: Report) {
         let (pauses, ready) = (self.reports.own.pauses, self.not_ready_because().is_none());
-        let (ails, no_tcp, no_udp) = (self.ailment.ails, self.links.no_tcp, self.links.no_udp);
-        self.say_of_oneself(Report { pauses, ready, ails, no_tcp, no_udp, ..report });
+        let Links { no_tcp, no_udp, is_stalled: stalled, .. } = self.links;
+        let ails = self.ailment.ails;
+        self.say_of_oneself(Report { pauses, ready, ails, no_tcp, no_udp, stalled, ..report });
         if self.was_ready && !self.leaving && !self.members.peers.is_empty() {
             let replicas = self.wish.placement.replicas();
             let line = self.replication_log.line(self.ticked, &report, replicas);

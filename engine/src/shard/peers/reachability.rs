@@ -77,6 +77,7 @@ impl Peers {
             is_down: peer.ordinary.is_down() || peer.bulk.is_down(),
             heard: peer.heard,
         });
+        context.published().links_checked.set(now.0);
         // If the node is reading, the next check publishes.
         context.published().links.try_publish(states);
     }

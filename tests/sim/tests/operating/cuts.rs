@@ -108,8 +108,12 @@ fn an_overloaded_node_keeps_its_leases() {
         for link in world.network.links() {
             world.network.reset(&mut world.time, link);
         }
-        for _ in 0..65 {
+        for second in 1..=65 {
             world.run(SECOND);
+            if (3..60).contains(&second) {
+                let (grade, text) = status_at(&mut world, 1);
+                assert!(grade == Grade::Degraded && text.contains("a shard of node-0"), "{text}");
+            }
             assert_eq!(leased_by(&mut world, &[0]), before, "{}", world.describe());
         }
         assert_eq!(world.warned, []);
