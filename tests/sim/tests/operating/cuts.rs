@@ -8,7 +8,7 @@ const ALL: usize = Slot::COUNT as usize;
 
 /// Node 0 is cut off from the other two as `cut` says, with clients or without.
 fn others_take_over(seed: u64, protocol: &str, cut: fn(&mut World, usize)) {
-    let mut world = cluster(seed, 3, 3, false);
+    let mut world = cluster(seed, 3, 3, seed.is_multiple_of(2));
     world.add_busy_clients(3 * (seed % 2) as usize, &[0, 1, 2], 10);
     world.run(SECOND);
     for other in [1, 2] {

@@ -32,7 +32,7 @@ fn the_log_tells_of_a_death_the_failover_and_the_new_replicas() {
 fn a_rolling_restart_causes_no_warning_and_no_failover() {
     let name = "a_rolling_restart_causes_no_warning_and_no_failover";
     for_seeds(name, SEEDS, |seed| {
-        let mut world = cluster(seed, 3, 3, seed % 2 == 0);
+        let mut world = cluster(seed, 3, 3, seed.is_multiple_of(2));
         world.add_busy_clients(3, &[0, 1, 2], 10);
         for host in 0..3 {
             world.terminate(host);
