@@ -429,7 +429,7 @@ impl Gossip {
     }
 
     /// What a datagram says, and under which number.
-    fn read(&self, datagram: &[u8]) -> Result<(Message, u64), Reject> {
+    pub(crate) fn read(&self, datagram: &[u8]) -> Result<(Message, u64), Reject> {
         let (bytes, bytes_max) = (datagram.len(), self.config.datagram_bytes_max);
         if bytes > bytes_max {
             return Err(Reject::TooLong { bytes, bytes_max });

@@ -52,14 +52,27 @@ impl Gossip {
     /// be [advanced](Self::advance). The datagram is a heartbeat of an unknown id, which versions
     /// without [`Event::Replaying`] ignore.
     pub fn announce_replay(&mut self, now: Moment) {
-        let Some(cluster) = self.resumption.as_ref().map(|way| way.roster.cluster) else { return };
-        let addresses: Vec<SocketAddr> = self.former_addresses().collect();
-        let own = std::mem::replace(&mut self.cluster, cluster);
-        for address in addresses {
-            let report = Report { loading: true, ..Report::default() };
-            let body = Body::Heartbeat { sent: now, asks: false, report };
-            self.send(address, NodeId::NONE, body, Vec::new());
+        for address in self.former_addresses().collect::<Vec<_>>() {
+            self.announce_replay_to(now, address, NodeId::NONE);
         }
+    }
+
+    /// Takes the place of [`Self::receive`] during the replay. With a cluster key, a member accepts
+    /// announcements only once this node has answered its challenge. All else is dropped.
+    pub fn receive_during_replay(&mut self, now: Moment, from: SocketAddr, datagram: &[u8]) {
+        if let Ok((message, _)) = self.read(datagram)
+            && message.to == self.id
+            && matches!(message.body, Body::Ping(_))
+        {
+            self.announce_replay_to(now, from, message.from);
+        }
+    }
+
+    fn announce_replay_to(&mut self, now: Moment, address: SocketAddr, id: NodeId) {
+        let Some(cluster) = self.resumption.as_ref().map(|way| way.roster.cluster) else { return };
+        let own = std::mem::replace(&mut self.cluster, cluster);
+        let report = Report { loading: true, ..Report::default() };
+        self.send(address, id, Body::Heartbeat { sent: now, asks: false, report }, Vec::new());
         self.cluster = own;
     }
 

@@ -282,10 +282,11 @@ impl World {
         let Some(life) = self.hosts.get_mut(target).and_then(|host| host.life.as_mut()) else {
             return;
         };
-        if now < life.replays_until {
-            return;
-        }
         let moment = life.clock(now).moment;
+        if now < life.replays_until {
+            life.node.receive_during_replay(moment, from, bytes);
+            return self.take_node_actions(target);
+        }
         // A reject is counted inside: old lives and strangers are a part of the game.
         drop(life.node.receive(moment, from, bytes));
         self.take_node_actions(target);

@@ -31,7 +31,9 @@ impl Node {
     /// Takes in that the leader of a slot has changed.
     pub fn observe_leader(&mut self, now: Moment, before: NodeId, after: NodeId) {
         let me = self.me();
-        if before.is_some() && before != after && before != me {
+        // A node that has just entered learns outdated routes first, and has no supporter yet.
+        let is_new = self.entered.is_none_or(|entered| now.since(entered) < QUIET);
+        if before.is_some() && before != after && before != me && !is_new {
             let changes = self.failovers.entry(before).or_default();
             if changes.slots == 0 || changes.has_failed {
                 changes.due = now + QUIET;

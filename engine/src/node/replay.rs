@@ -1,6 +1,7 @@
 //! Nodes that replay their WAL: they take no part in gossip yet, but they are not dead.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_gossip::Member;
@@ -33,6 +34,12 @@ impl Node {
             self.gossip.announce_replay(now);
             self.pump(now);
         }
+    }
+
+    /// Takes the place of [`Self::receive`] while this node replays its WAL.
+    pub fn receive_during_replay(&mut self, now: Moment, from: SocketAddr, datagram: &[u8]) {
+        self.gossip.receive_during_replay(now, from, datagram);
+        self.pump(now);
     }
 
     pub(super) fn hear_of_replay(&mut self, now: Moment, former: NodeId) {

@@ -23,7 +23,10 @@ impl Reactor {
         let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
         for _ in 0..DATAGRAMS_MAX {
             match self.sockets.gossip.recv_from(&mut buffer) {
-                Ok(_) if self.reads_log() => {}
+                Ok((bytes, from)) if self.reads_log() => {
+                    let now = self.clock.now().moment;
+                    self.node.receive_during_replay(now, from, &buffer[..bytes]);
+                }
                 Ok((bytes, from)) => {
                     // Read anew: a support must not seem to begin before it was asked for.
                     let now = self.clock.now().moment;
