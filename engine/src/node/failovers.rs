@@ -46,9 +46,13 @@ impl Node {
     pub(super) fn log_failovers(&mut self, now: Moment) {
         for (node, mut changes) in std::mem::take(&mut self.failovers) {
             let member = self.members().find(|member| member.id == node);
+            // It has transferred its slots, and a quick restart would make its id look lost.
+            if !changes.has_failed && member.is_some_and(|member| member.said == State::Left) {
+                continue;
+            }
             // Support lapses in both directions, whatever has failed.
             let is_supporter = self.bonds().get(node).is_some_and(|bond| bond.is_supported(now));
-            changes.has_failed |= !is_supporter && member.is_none_or(|of| of.said != State::Left);
+            changes.has_failed |= !is_supporter;
             if now < changes.due {
                 self.failovers.insert(node, changes);
             } else if changes.has_failed {
