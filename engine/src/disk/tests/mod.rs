@@ -48,7 +48,6 @@ fn at_each_call(at: impl Fn(&Disk, usize), then: impl Fn(&Disk, Option<Life>) ->
 
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
-#[ignore = "needs more time than `cargo test` has"]
 fn a_power_cut_at_any_call_loses_nothing_that_was_said_to_be_on_disk() {
     at_each_call(
         |disk, call| disk.0.borrow_mut().dies_at = Some(call),
