@@ -24,7 +24,7 @@ use crate::shard::mesh::work::{Address, Asker, DEADLINE, Head, Work};
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::stream::StreamKey;
-use crate::shard::task::{Ask, CENSUS_WAIT, KeyCounts};
+use crate::shard::task::{Ask, KEY_COUNT_WAIT, KeyCounts};
 use crate::store::HELD_BYTES_MIN;
 
 impl Clients {
@@ -81,7 +81,7 @@ impl Clients {
         };
         let mut until = self.requests.leader_wait.until(around.context.now.moment, body.len());
         if kind == RequestKind::Sweep && KeyCounts::is_request(&body) {
-            until = until.min(around.context.now.moment + CENSUS_WAIT);
+            until = until.min(around.context.now.moment + KEY_COUNT_WAIT);
         }
         let head = Head { slot, database, kind, resp3, fence: 0, source: around.source(), until };
         let id = self.requests.insert(Asking::new(head, write, body, reply_to));

@@ -43,7 +43,7 @@ const SECTIONS: [(&str, bool, Section); 10] = [
     ("CPU", true, cpu),
     ("Commandstats", false, command_stats),
     ("Cluster", true, cluster),
-    // Last, since a `Census` appends its lines.
+    // Last, since a `KeyspaceInfo` appends its lines.
     ("Keyspace", true, |_, _| {}),
 ];
 

@@ -9,7 +9,7 @@ use super::dialogue::Dialogue;
 use crate::resp::Args;
 use crate::shard::clients::session::Door;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::{Census, Task};
+use crate::shard::task::{KeyspaceInfo, Task};
 use crate::slot_set::SlotSet;
 
 impl Dialogue<'_> {
@@ -20,12 +20,12 @@ impl Dialogue<'_> {
             return false;
         }
         let door = session.door;
-        let census = self.census(args, door);
-        self.clients.begin_task(&mut self.around.context, self.key, || Task::Census(census))
+        let info = self.keyspace_info(args, door);
+        self.clients.begin_task(&mut self.around.context, self.key, || Task::KeyspaceInfo(info))
     }
 
     /// Counts the keys that DBSIZE counts at this port, but waits for no node known to be down.
-    pub(super) fn census(&self, args: &Args<'_>, door: Door) -> Census {
+    pub(super) fn keyspace_info(&self, args: &Args<'_>, door: Door) -> KeyspaceInfo {
         let context = &self.around.context;
         let peers_count = context.members.features & KEY_COUNTS != 0;
         let (mut groups, mut uncounted) = (BTreeMap::<NodeId, SlotSet>::new(), 0);
@@ -42,6 +42,6 @@ impl Dialogue<'_> {
                 None => uncounted += 1,
             }
         }
-        Census::new(self.info_text(args, door), groups.into_values().collect(), uncounted)
+        KeyspaceInfo::new(self.info_text(args, door), groups.into_values().collect(), uncounted)
     }
 }

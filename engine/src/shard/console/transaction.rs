@@ -83,9 +83,9 @@ impl Dialogue<'_> {
                     let kind = sweep_kind(&self.around.context, sweep, args).ok()?;
                     Some(Spanning::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
                 }),
-                Place::Session(SessionCommand::Info) => {
-                    task::with_args(queued, |args| Some(Spanning::Census(self.census(args, door))))
-                }
+                Place::Session(SessionCommand::Info) => task::with_args(queued, |args| {
+                    Some(Spanning::KeyspaceInfo(self.keyspace_info(args, door)))
+                }),
                 _ => Spanning::of_keys(queued, self.clients.connections.budget.bytes_max()),
             }
         });

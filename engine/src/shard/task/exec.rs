@@ -12,7 +12,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::apart::Apart;
 use super::ask::{Ask, command, is_error};
-use super::census::Census;
+use super::keyspace_info::KeyspaceInfo;
 use super::split::Split;
 use super::sweep::Sweep;
 use super::transaction::{Queued, Watched};
@@ -42,7 +42,7 @@ pub(crate) enum Spanning {
     Split(Split),
     Apart(Apart),
     Sweep(Sweep),
-    Census(Census),
+    KeyspaceInfo(KeyspaceInfo),
 }
 
 impl Spanning {
@@ -64,7 +64,7 @@ impl Spanning {
             Self::Split(split) => split.poll(),
             Self::Apart(apart) => apart.poll(),
             Self::Sweep(sweep) => sweep.poll(),
-            Self::Census(census) => census.poll(),
+            Self::KeyspaceInfo(info) => info.poll(),
         }
     }
 
@@ -73,7 +73,7 @@ impl Spanning {
             Self::Split(split) => split.take(part, answer),
             Self::Apart(apart) => apart.take(part, answer),
             Self::Sweep(sweep) => sweep.take(part, answer),
-            Self::Census(census) => census.take(part, answer),
+            Self::KeyspaceInfo(info) => info.take(part, answer),
         }
     }
 
@@ -82,9 +82,9 @@ impl Spanning {
         match self {
             Self::Split(split) => split.done().then(|| split.take_reply(resp3)),
             Self::Apart(apart) => apart.take_reply(),
-            Self::Census(census) => census.done().then(|| {
+            Self::KeyspaceInfo(info) => info.done().then(|| {
                 let mut bytes = Vec::new();
-                census.write(&mut Reply::new(&mut bytes, resp3));
+                info.write(&mut Reply::new(&mut bytes, resp3));
                 bytes
             }),
             Self::Sweep(sweep) => sweep.done().then(|| {
@@ -140,7 +140,7 @@ impl Exec {
             if let Some(slot) = queued.slot {
                 units.entry(slot).or_default().push(place);
             } else if let Some(task) = whole(queued) {
-                if matches!(task, Spanning::Census(_)) {
+                if matches!(task, Spanning::KeyspaceInfo(_)) {
                     censuses.push(Step::Whole(place, Box::new(task)));
                     continue;
                 }

@@ -5,12 +5,12 @@
 
 mod apart;
 mod ask;
-mod census;
 mod cursor;
 mod exec;
 mod gather;
 mod in_turn;
 mod key_counts;
+mod keyspace_info;
 mod one;
 mod shards;
 mod split;
@@ -23,10 +23,10 @@ pub(crate) use apart::Apart;
 pub(crate) use ask::Ask;
 #[cfg(test)]
 pub(crate) use ask::command;
-pub(crate) use census::{CENSUS_WAIT, Census};
 pub(crate) use cursor::Cursor;
 pub(crate) use exec::{Exec, Local, Spanning, with_args};
 pub(crate) use key_counts::KeyCounts;
+pub(crate) use keyspace_info::{KEY_COUNT_WAIT, KeyspaceInfo};
 pub(crate) use one::{One, Question};
 pub(crate) use shards::{Form, Shards};
 pub(crate) use split::Split;
@@ -45,7 +45,7 @@ pub(crate) enum Task {
     Split(Split),
     Apart(Apart),
     Sweep(Sweep),
-    Census(Census),
+    KeyspaceInfo(KeyspaceInfo),
     Exec(Exec),
     Watch(Watch),
     Shards(Shards),
@@ -60,7 +60,7 @@ impl Task {
             Self::Split(split) => split.poll(),
             Self::Apart(apart) => apart.poll(),
             Self::Sweep(sweep) => sweep.poll(),
-            Self::Census(census) => census.poll(),
+            Self::KeyspaceInfo(info) => info.poll(),
             Self::Exec(exec) => exec.poll(),
             Self::Watch(watch) => watch.poll(),
             Self::Shards(_) => Vec::new(),
@@ -95,9 +95,11 @@ impl Task {
             Self::Apart(apart) => apart.writes(),
             Self::Sweep(sweep) => sweep.writes(),
             Self::Exec(exec) => exec.writes(),
-            Self::Census(_) | Self::Watch(_) | Self::Shards(_) | Self::One(_) | Self::Texts(_) => {
-                false
-            }
+            Self::KeyspaceInfo(_)
+            | Self::Watch(_)
+            | Self::Shards(_)
+            | Self::One(_)
+            | Self::Texts(_) => false,
         }
     }
 
@@ -119,7 +121,7 @@ impl Task {
             Self::Split(split) => split.take(part, answer),
             Self::Apart(apart) => apart.take(part, answer),
             Self::Sweep(sweep) => sweep.take(part, answer),
-            Self::Census(census) => census.take(part, answer),
+            Self::KeyspaceInfo(info) => info.take(part, answer),
             Self::Exec(exec) => exec.take(part, answer),
             Self::Watch(watch) => watch.take(part, answer),
             Self::Shards(shards) => shards.take(answer),
@@ -134,7 +136,7 @@ impl Task {
             Self::Split(split) => split.done(),
             Self::Apart(apart) => apart.done(),
             Self::Sweep(sweep) => sweep.done(),
-            Self::Census(census) => census.done(),
+            Self::KeyspaceInfo(info) => info.done(),
             Self::Exec(exec) => exec.done(),
             Self::Watch(watch) => watch.done(),
             Self::Shards(shards) => shards.done(),
@@ -152,7 +154,7 @@ impl Task {
             Self::Split(split) => return split.take_reply(resp3),
             Self::Apart(apart) => return apart.take_reply().unwrap_or_default(),
             Self::Sweep(sweep) => sweep.write(reply),
-            Self::Census(census) => census.write(reply),
+            Self::KeyspaceInfo(info) => info.write(reply),
             Self::Exec(exec) => exec.write(reply),
             Self::Watch(watch) => watch.write(reply),
             Self::Shards(shards) => shards.write(reply),

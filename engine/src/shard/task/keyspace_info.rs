@@ -15,11 +15,11 @@ use crate::resp::Reply;
 use crate::slot_set::SlotSet;
 
 /// How long a request waits for a leader: monitoring needs INFO most during an outage.
-pub(crate) const CENSUS_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const KEY_COUNT_WAIT: Duration = Duration::from_secs(1);
 
 /// INFO, waiting for its last section.
 #[derive(Debug)]
-pub(crate) struct Census {
+pub(crate) struct KeyspaceInfo {
     /// All that precedes the lines of the databases.
     head: String,
     /// Disjoint sets of slots that are yet to be counted. Each has one request in flight at most.
@@ -30,7 +30,7 @@ pub(crate) struct Census {
     uncounted_slots: usize,
 }
 
-impl Census {
+impl KeyspaceInfo {
     /// `groups` has the slots of each leader. `uncounted_slots` have no leader that can be asked.
     pub(crate) fn new(head: String, groups: Vec<SlotSet>, uncounted_slots: usize) -> Self {
         let due = (0..groups.len()).collect();
