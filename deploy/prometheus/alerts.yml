@@ -33,7 +33,7 @@ groups:
         expr: increase(piccolo_slots_lost_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} began slots anew, empty: their only copy is gone"
+          summary: "{{ $labels.instance }} lost acknowledged writes, or may have: see its log"
       - alert: PiccoloNoMajority
         expr: piccolo_slots_without_majority > 0
         for: 1m
