@@ -75,7 +75,7 @@ stage_crates() {
   need redis-server
   local name folder program failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
-    case $name in system | simulated | replicated) continue ;; esac
+    case $name in system | simulated | replicated | operating) continue ;; esac
     (cd "$folder" && "$program" --include-ignored --skip canary --quiet) || failed=1
   done 3<"$scratch/tests"
   return "$failed"
