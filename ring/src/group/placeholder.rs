@@ -110,6 +110,10 @@ impl Group {
     /// helps to commit its own replacement, and nothing after it.
     #[cold]
     pub(super) fn held_by_replaced(&self, voter: NodeId, followers: &[Progress]) -> Version {
+        // A node that was only cut off may return as a follower, and must not count twice.
+        if self.reservation != Reservation::Proposed {
+            return Version::ZERO;
+        }
         let replaced = followers.iter().find(|progress| placeholder_for(progress.node) == voter);
         replaced.map_or(Version::ZERO, |progress| progress.acked.min(self.config_at))
     }

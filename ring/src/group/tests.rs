@@ -1,5 +1,6 @@
 //! One slot over three nodes under random delivery, lost links and changing wishes.
 
+mod placeholder;
 mod world;
 
 use std::collections::VecDeque;
