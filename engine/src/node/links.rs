@@ -1,6 +1,6 @@
 //! Whether each peer is reached over TCP and over UDP, and which of the two is down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use piccolo_gossip::{Member, ShortIds, State};
@@ -8,7 +8,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::{Node, NodeAction};
-use crate::shard::Shared;
+use crate::shard::{PeerView, Shared};
 use crate::support::SUPPORT;
 
 /// Time for which a link is down before it is reported. After a full partition heartbeats pass at
@@ -107,7 +107,18 @@ impl Node {
             down.map(|(node, _)| *node).collect()
         };
         (self.links.no_tcp, self.links.no_udp) = (named(|of| of.tcp), named(|of| of.udp));
+        self.stale |= self.unlinked(&self.members.peers) != self.members.unlinked;
         self.log_failovers(now);
+    }
+
+    /// Those of `peers` that run, and whose link has been down for a while in either direction.
+    pub(super) fn unlinked(&self, peers: &[PeerView]) -> BTreeSet<NodeId> {
+        let is_down = |node: &NodeId| {
+            self.links.no_tcp.contains(*node)
+                || self.links.no_udp.contains(*node)
+                || self.reports.of(*node).is_some_and(|of| of.no_tcp.contains(self.me()))
+        };
+        peers.iter().map(|peer| peer.id).filter(is_down).collect()
     }
 
     /// Whether a peer has answered no heartbeat for a second, or TCP to or from it is down.

@@ -174,6 +174,7 @@ impl Node {
         let old = self.gossip.members().filter(is_old).map(|member| member.id).collect();
         let successors = self.lives.successions().map(|(id, next)| (placeholder_for(id), next));
         Members {
+            unlinked: self.unlinked(&peers),
             nodes,
             peers,
             gone,

@@ -74,6 +74,8 @@ pub struct Members {
     pub roll: Roll,
     /// Whether three members or more can hold slots, counting those that are down for now.
     pub has_three: bool,
+    /// Peers that run, and whose link to this node has been down for a while.
+    pub unlinked: BTreeSet<NodeId>,
     /// For the placeholder of each superseded id, the life that this node saw follow it.
     pub successors: BTreeMap<NodeId, NodeId>,
 }

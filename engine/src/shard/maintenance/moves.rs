@@ -217,9 +217,11 @@ impl Moves {
             }
             // The slot stops serving with this step. A follower that is only slow is waited for.
             Step::Reserve { informs: true, .. } => {
+                let members = &around.context.members;
                 slots.owners(&around.context, slot).iter().any(|owner| {
-                    let member = around.context.members.node(*owner);
-                    *owner != around.context.me && member.is_some_and(|it| it.state.is_live())
+                    *owner != around.context.me
+                        && !members.unlinked.contains(owner)
+                        && members.node(*owner).is_some_and(|it| it.state.is_live())
                 })
             }
             Step::Settled | Step::Wait | Step::Remove(_) | Step::Reserve { .. } => false,

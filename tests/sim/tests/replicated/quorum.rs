@@ -107,6 +107,27 @@ fn the_majority_serves_after_a_cut_and_a_restart() {
     });
 }
 
+/// Gossip goes on over UDP, so host 0 stays a live member that replicates nothing.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_majority_serves_after_a_tcp_cut_and_a_restart() {
+    for_seeds("the_majority_serves_after_a_tcp_cut_and_a_restart", 0..2, |seed| {
+        let mut world = cluster(seed, 3, seed % 2 == 0);
+        world.network.tcp_cuts.extend([(0, 1), (1, 0), (0, 2), (2, 0)]);
+        world.run(15 * SECOND);
+        stop(&mut world, 2);
+        world.start(2, &Begin::Join(vec![0, 1]));
+        world.run_until("the majority serves", 20 * SECOND, |world| world.is_served_without(0));
+        assert!(keys_written_at(&mut world, 1) > 0);
+        world.network.tcp_cuts.clear();
+        world.run(2 * SECOND);
+        world.settle(90 * SECOND);
+        world.quiet_clients();
+        world.audit();
+        assert_eq!(slots_lost(&world), 0, "{}", world.describe());
+    });
+}
+
 /// The follower that was cut off takes the second new life for the successor.
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
