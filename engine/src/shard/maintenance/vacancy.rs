@@ -240,19 +240,9 @@ fn revive(slots: &mut Slots, around: &mut Around, slot: Slot, losses: &mut Losse
     let place = slots.place(slot);
     let heard = (slots.routes.get(slot).era, slots.routes.get(slot).term);
     let keys = slots.seats[place].table.len();
-    if slots.group(slot).is_some_and(|group| took_part_in_every_commit(&around.context, group)) {
-        losses.goes_on(slot, keys, around.context.now.moment);
-    } else {
-        losses.may_lack_writes(&mut around.context, slot, keys);
-    }
+    // The others may have committed writes while this node was cut off, and it cannot tell.
+    losses.may_lack_writes(&mut around.context, slot, keys);
     slots.revive(around, place, heard);
-}
-
-/// Whether this replica is one of two voters beside a placeholder that never had a successor.
-fn took_part_in_every_commit(context: &Context, group: &Group) -> bool {
-    group.has_vote()
-        && group.config().voters.len() == 3
-        && group.placeholder().is_some_and(|id| context.members.holder_of(id).is_none())
 }
 
 /// How long a slot must have been without a living leader before it begins anew here; `None` if
