@@ -26,8 +26,12 @@ pub use walk::WALK_BITS;
 /// Bytes from which on a string that grows gets spare capacity; a shorter one is copied.
 const GROWING_BYTES_MIN: usize = 4 << 10;
 
-/// The spare capacity is this part of the length, so an appended byte is copied so many times.
-const SPARE_PART: usize = 8;
+/// The spare capacity of a string that grows: a part of its length, so that an appended byte is
+/// copied a constant number of times. A long string gets a smaller part, or one that just fits the
+/// memory limit would have every key evicted.
+fn spare_bytes(length: usize) -> usize {
+    (length / 8).min(128 << 10).max(length / 32)
+}
 
 /// The entries of one slot. Every `hash` passed in is that of the key passed with it: of the same
 /// [`KeyHasher`] that [`Self::walk`] and [`Self::sweep_expired`] get, which hash keys anew.
@@ -158,7 +162,7 @@ impl SlotTable {
         }
         let old = self.get(hash, key).map_or(&b""[..], |entry| entry.value);
         let length = old.len().max(part.end);
-        let spare = (length / SPARE_PART).min(VALUE_BYTES_MAX.saturating_sub(length));
+        let spare = spare_bytes(length).min(VALUE_BYTES_MAX.saturating_sub(length));
         let mut string = vec![0; length + if length < GROWING_BYTES_MIN { 0 } else { spare }];
         string.truncate(length);
         string[..old.len()].copy_from_slice(old);

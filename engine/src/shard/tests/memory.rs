@@ -57,6 +57,14 @@ fn a_value_may_be_longer_than_an_equal_part_of_the_limit() {
 }
 
 #[test]
+fn the_reserve_of_a_string_near_the_limit_evicts_nothing() {
+    let mut node = Node::with_limit("allkeys-lru");
+    assert_eq!(node.call(0, "SETRANGE k 1880000 x"), ":1880001\r\n");
+    node.fill(10, &["SET other:N 1"]);
+    assert_eq!(node.call(0, "DBSIZE"), ":11\r\n");
+}
+
+#[test]
 fn a_full_node_refuses_in_every_shard_and_gives_advice_that_fits() {
     for (policy, database, advice) in [
         ("noeviction", 0, "have keys evicted"),
