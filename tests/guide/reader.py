@@ -7,7 +7,7 @@ from tests.harness.examples import blocks, run
 from tests.harness.project import ROOT
 from tests.harness.waiting import PATIENCE, until
 
-HOSTS = re.compile(r"10\.0\.0\.\d|\b(old-host|new-host|db\d)\b")
+HOSTS = re.compile(r"10\.0\.0\.\d|\b((old|new|piccolo|redis)-host|db\d)\b")
 FOLDERS = re.compile(r"/var/lib/|/backups/")
 
 

@@ -70,8 +70,17 @@ def test_prometheus_finds_three_nodes_and_rest(reader):
     reader.starts(f"{scrape} --storage.tsdb.path=series", ready=targets)
 
 
+def test_keys_go_back_to_redis(reader):
+    _, line = examples("moving-from-redis.md")
+    reader.starts("redis-server", ready="redis-cli PING")
+    reader.starts("piccolo serve --create --requirepass PASSWORD")
+    reader.types("redis-cli -p 7379 -a PASSWORD -n 3 SET k v")
+    reader.types(line)
+    assert reader.types("redis-cli -n 3 GET k") == "v"
+
+
 def test_keys_come_from_redis_in_each_way(reader):
-    (block,) = examples("moving-from-redis.md")
+    block, _ = examples("moving-from-redis.md")
     reader.starts("redis-server", ready="redis-cli SET k v")
     reader.types("redis-cli SAVE; gzip --keep dump.rdb")
     for line in block.splitlines():
