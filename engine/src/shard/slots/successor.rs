@@ -1,13 +1,14 @@
 //! A restarted node takes over the votes that were
 //! [reserved](piccolo_ring::group::placeholder_for) for it when it stopped.
 
-use piccolo_ring::group::{Effect, Group};
+use piccolo_ring::group::{Effect, Group, placeholder_for};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 
 use super::Slots;
 use crate::disk::stand::Stand;
 use crate::shard::around::Around;
+use crate::shard::context::Context;
 
 impl Slots {
     /// The node for which the slot at `place` reserves a vote, if that node can be reached.
@@ -46,21 +47,40 @@ impl Slots {
         Ok(group)
     }
 
-    /// Whether this node holds nothing of a slot, and has evidence against the candidate that asks
-    /// for its vote. A candidate that missed a whole life of this node takes it for the successor,
-    /// and may lack writes that the true successor acknowledged.
+    /// Whether this node holds nothing of a slot, and has evidence against the replica that asks
+    /// for its vote or opens a snapshot. A replica that missed a whole life of this node takes it
+    /// for the successor, and may lack writes that the true successor acknowledged.
     #[inline]
     pub(super) fn distrusts(&self, around: &Around, from: NodeId, message: &SlotMessage) -> bool {
-        let SlotMessage { slot, era, body: Body::Canvass { last, .. }, .. } = *message else {
-            return false;
-        };
+        let SlotMessage { slot, era, term, .. } = *message;
         let route = self.routes.get(slot);
-        let is_led = route.leader != from && around.peers.reaches(route.leader);
-        let is_behind = self.shelved(slot).is_some_and(|copy| copy.stand > Stand { era, last });
-        self.seats[self.place(slot)].stand().is_none()
+        let is_outdated = |term| {
+            route.era == era
+                && route.term > term
+                && route.leader != from
+                && !is_another_lost_node(&around.context, route.leader)
+        };
+        let has_evidence = match message.body {
+            Body::Open { .. } => is_outdated(term),
+            Body::Canvass { last, .. } => {
+                let is_led = route.leader != from && around.peers.reaches(route.leader);
+                let is_behind =
+                    self.shelved(slot).is_some_and(|copy| copy.stand > Stand { era, last });
+                is_led || is_behind || is_outdated(last.term) || route.era > era
+            }
+            _ => false,
+        };
+        has_evidence
+            && self.seats[self.place(slot)].stand().is_none()
             && self.group(slot).is_none_or(Group::has_never_held)
-            && (is_led || is_behind || route.era > era)
     }
+}
+
+/// Whether `node` never returns, and was not the process before this one. What such a leader
+/// committed with an earlier life of this node has no replica left that could be waited for.
+fn is_another_lost_node(context: &Context, node: NodeId) -> bool {
+    let members = &context.members;
+    members.over.contains(&node) && members.holder_of(placeholder_for(node)) != Some(context.me)
 }
 
 /// Whether a leader has a placeholder and an unreachable voter: only the successor can help.

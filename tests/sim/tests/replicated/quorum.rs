@@ -133,7 +133,7 @@ fn the_majority_serves_after_a_tcp_cut_and_a_restart() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_replica_that_missed_a_whole_life_of_the_successor_undoes_no_write() {
     let name = "a_replica_that_missed_a_whole_life_of_the_successor_undoes_no_write";
-    for_seeds(name, 0..2, |seed| {
+    for_seeds(name, 0..4, |seed| {
         let mut world = cluster(seed, 3, seed % 2 == 0);
         stop(&mut world, 2);
         cut_off(&mut world, 0);
