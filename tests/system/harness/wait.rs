@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long a test waits for anything. This only guards against a hang: it is no claim about speed.
-pub(crate) const HANG_LIMIT: Duration = Duration::from_mins(3);
+pub(crate) const HANG_LIMIT: Duration = Duration::from_mins(10);
 
 /// Time between two looks at a condition of another process.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
