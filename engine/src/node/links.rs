@@ -116,15 +116,20 @@ impl Node {
         let is_down = |node: &NodeId| {
             self.links.no_tcp.contains(*node)
                 || self.links.no_udp.contains(*node)
-                || self.reports.of(*node).is_some_and(|of| of.no_tcp.contains(self.me()))
+                || self.reports_tcp_cut(*node)
         };
         peers.iter().map(|peer| peer.id).filter(is_down).collect()
     }
 
     /// Whether a peer has answered no heartbeat for a second, or TCP to or from it is down.
     pub fn is_unreachable(&self, node: NodeId) -> bool {
-        let is_cut_there = || self.reports.of(node).is_some_and(|of| of.no_tcp.contains(self.me()));
-        self.links.peers.get(&node).is_some_and(|link| !link.is_reachable || is_cut_there())
+        let link = self.links.peers.get(&node);
+        link.is_some_and(|link| !link.is_reachable || self.reports_tcp_cut(node))
+    }
+
+    /// Whether a peer reports that it cannot open a link to this node.
+    fn reports_tcp_cut(&self, node: NodeId) -> bool {
+        self.reports.of(node).is_some_and(|of| of.no_tcp.contains(self.me()))
     }
 
     /// Whether a peer has answered a heartbeat within the last second, so its report is recent.
