@@ -29,8 +29,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus: see `piccolo status`"
+      # Fires for 10 minutes. increase() needs two samples that differ, but a node counts most losses
+      # in its first seconds. So the second line takes any count of a young process, and the third
+      # one that rose before the first scrape or while scrapes failed.
       - alert: PiccoloKeysLost
-        expr: increase(piccolo_slots_lost_total[10m]) > 0
+        expr: >-
+          increase(piccolo_slots_lost_total[10m]) > 0
+          or (piccolo_slots_lost_total > 0 and on (job, instance) piccolo_uptime_seconds < 600)
+          or (piccolo_slots_lost_total > 0 unless
+            piccolo_slots_lost_total == last_over_time(piccolo_slots_lost_total[1d] offset 10m))
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} lost acknowledged writes, or may have: see its log"

@@ -181,3 +181,86 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "The p99 latency at a is above 100 ms: see SLOWLOG GET"
+
+  # Losses before the first scrape: a has just started, b is found an hour after its start. c has
+  # lost nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_slots_lost_total{instance="a"}', values: 7x30}
+      - {series: 'piccolo_uptime_seconds{instance="a"}', values: 10+60x30}
+      - {series: 'piccolo_slots_lost_total{instance="b"}', values: 7x30}
+      - {series: 'piccolo_uptime_seconds{instance="b"}', values: 3600+60x30}
+      - {series: 'piccolo_slots_lost_total{instance="c"}', values: 0x30}
+      - {series: 'piccolo_uptime_seconds{instance="c"}', values: 10+60x30}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: PiccoloKeysLost
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "a lost acknowledged writes, or may have: see its log"
+          - exp_labels: {severity: critical, instance: b}
+            exp_annotations:
+              summary: "b lost acknowledged writes, or may have: see its log"
+      - {eval_time: 12m, alertname: PiccoloKeysLost}
+
+  # In minute 30 both restart between two scrapes: a loses as many slots as in its former life, and
+  # b loses none.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_slots_lost_total{instance="a"}', values: 7x60}
+      - {series: 'piccolo_uptime_seconds{instance="a"}', values: 3600+60x29 10+60x30}
+      - {series: 'piccolo_slots_lost_total{instance="b"}', values: 7x29 0x30}
+      - {series: 'piccolo_uptime_seconds{instance="b"}', values: 3600+60x29 10+60x30}
+    alert_rule_test:
+      - {eval_time: 29m, alertname: PiccoloKeysLost}
+      - eval_time: 31m
+        alertname: PiccoloKeysLost
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "a lost acknowledged writes, or may have: see its log"
+      - {eval_time: 42m, alertname: PiccoloKeysLost}
+
+  # Neither is scraped from minute 20 to 40. Meanwhile a loses slots; the losses of b are old.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_slots_lost_total{instance="a"}', values: 0x19 _x20 7x20}
+      - {series: 'piccolo_uptime_seconds{instance="a"}', values: 3600+60x19 _x20 6000+60x20}
+      - {series: 'piccolo_slots_lost_total{instance="b"}', values: 7x19 _x20 7x20}
+      - {series: 'piccolo_uptime_seconds{instance="b"}', values: 3600+60x19 _x20 6000+60x20}
+    alert_rule_test:
+      - eval_time: 41m
+        alertname: PiccoloKeysLost
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "a lost acknowledged writes, or may have: see its log"
+      - {eval_time: 52m, alertname: PiccoloKeysLost}
+
+  # a loses slots in minute 20, and restarts two minutes later.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_slots_lost_total{instance="a"}', values: 0x19 7 7 0x20}
+      - {series: 'piccolo_uptime_seconds{instance="a"}', values: 3600+60x21 10+60x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: PiccoloKeysLost}
+      - eval_time: 25m
+        alertname: PiccoloKeysLost
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "a lost acknowledged writes, or may have: see its log"
+      - {eval_time: 32m, alertname: PiccoloKeysLost}
+
+  # A rate misses what was counted before the first sample, but not a failure that lasts.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_commands_total{instance="a", result="unserved"}', values: 50+5x9}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: PiccoloCommandsUnserved
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "Clients of a get CLUSTERDOWN or UNKNOWN: see its log"
