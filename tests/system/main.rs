@@ -46,6 +46,7 @@ mod rest;
 mod restart;
 mod scripts;
 mod three_machines;
+mod top;
 mod traffic;
 mod upgrade;
 mod weather;

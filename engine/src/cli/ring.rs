@@ -4,7 +4,6 @@ mod picture;
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
@@ -135,11 +134,11 @@ fn draw(
     table.write(out)
 }
 
-/// Columns of the terminal: only `stty` can ask for them without unsafe code.
+/// Columns of the terminal. One whose size was never set reports 0.
 fn columns(terminal: bool) -> usize {
     let told = || {
-        let stty = Command::new("stty").arg("size").stdin(Stdio::inherit()).output().ok()?;
-        String::from_utf8(stty.stdout).ok()?.split_whitespace().nth(1)?.parse().ok()
+        let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+        (size.ws_col > 0).then_some(usize::from(size.ws_col))
     };
     if terminal { told().unwrap_or(COLUMNS_DEFAULT) } else { COLUMNS_DEFAULT }
 }

@@ -18,7 +18,7 @@ use super::{AskFlags, Output, terminal};
 use crate::admin::status::{NodeHealth, NodeLoad};
 use crate::plural::counted;
 
-// Sequences of ANSI. None changes a mode of the terminal, so that Ctrl-C leaves nothing to undo.
+// Sequences of ANSI. None changes a mode of the terminal, so none has to be undone.
 const CLEAR_SCREEN: &str = "\x1b[2J";
 const HOME: &str = "\x1b[H";
 const END_LINE: &str = "\x1b[K\n";

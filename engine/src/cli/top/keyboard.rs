@@ -1,12 +1,12 @@
 //! The key `q`, read without waiting for Enter.
 
-use std::io::{IsTerminal, stdin};
-use std::process::{Command, Stdio};
+use std::io::stdin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 use crate::cli::deadline::pause;
@@ -16,18 +16,18 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// The terminal with line editing and echo off, until this is dropped or a signal ends the program.
 pub(super) struct Keyboard {
-    /// The terminal's settings before, as `stty -g` prints them.
-    saved: String,
+    /// The terminal's settings before.
+    saved: Termios,
     quit: Receiver<()>,
 }
 
 impl Keyboard {
     /// `None` unless standard input is a terminal that this process has in the foreground.
     pub(super) fn open() -> Option<Self> {
-        if !stdin().is_terminal() {
+        if !is_foreground() {
             return None;
         }
-        let (saved, signal) = (stty(&["-g"])?, Arc::new(AtomicUsize::new(0)));
+        let (saved, signal) = (tcgetattr(stdin()).ok()?, Arc::new(AtomicUsize::new(0)));
         let (sender, quit) = sync_channel(1);
         let (restored, caught) = (saved.clone(), Arc::clone(&signal));
         let watch = move || {
@@ -37,15 +37,16 @@ impl Keyboard {
                 }
                 pause(POLL_EVERY);
             }
-            stty(&[&restored]);
+            configure(&restored);
             signal_hook::low_level::emulate_default_handler(caught.load(Relaxed) as i32)
         };
         std::thread::Builder::new().name("keyboard".into()).spawn(watch).ok()?;
         for number in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
             signal_hook::flag::register_usize(number, Arc::clone(&signal), number as usize).ok()?;
         }
-        stty(&["-icanon", "-echo"])?;
-        Some(Self { saved, quit })
+        let mut unbuffered = saved.clone();
+        unbuffered.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+        configure(&unbuffered).then(|| Self { saved, quit })
     }
 
     /// Waits up to `duration`. Returns whether the user has pressed `q`.
@@ -56,7 +57,7 @@ impl Keyboard {
 
 impl Drop for Keyboard {
     fn drop(&mut self) {
-        stty(&[&self.saved]);
+        configure(&self.saved);
     }
 }
 
@@ -73,8 +74,7 @@ fn is_foreground() -> bool {
     std::fs::read_to_string("/proc/self/stat").is_ok_and(|stat| may_read_terminal(&stat))
 }
 
-fn stty(arguments: &[&str]) -> Option<String> {
-    let run = || Command::new("stty").args(arguments).stdin(Stdio::inherit()).output().ok();
-    let output = is_foreground().then(run)?.filter(|output| output.status.success())?;
-    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+/// Returns whether the terminal has taken the settings.
+fn configure(settings: &Termios) -> bool {
+    is_foreground() && tcsetattr(stdin(), OptionalActions::Now, settings).is_ok()
 }
