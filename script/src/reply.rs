@@ -32,6 +32,11 @@ pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [
             stack.push(Value::Text(text));
             rest = behind.get(2..)?;
         }
+        b'=' => {
+            let (text, behind) = rest.split_at_checked(integer()? as usize)?;
+            push_verbatim(stack, text.get(..3)?, text.get(4..)?);
+            rest = behind.get(2..)?;
+        }
         b'*' => rest = push_items(stack, b'*', integer()?, rest)?,
         kind @ (b'%' | b'~') => {
             stack.push(Value::Table);
@@ -45,6 +50,17 @@ pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [
         }
     }
     Some(rest)
+}
+
+/// Pushes `{verbatim_string = {format = ..., string = ...}}`.
+fn push_verbatim(stack: &mut Stack, format: &[u8], text: &[u8]) {
+    stack.push(Value::Table);
+    stack.push(Value::Text(b"verbatim_string"));
+    push_tagged(stack, "format", Value::Text(format));
+    stack.push(Value::Text(b"string"));
+    stack.push(Value::Text(text));
+    stack.put();
+    stack.put();
 }
 
 /// Pushes a table of the items of an array, a map or a set, as [`push_reply`] does.

@@ -47,6 +47,9 @@ pub use spec::{Command, Given, Handler, Merge, Place, Refuse, SessionCommand, Sw
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::Args;
 
+/// The version of Redis whose commands and replies are spoken. Clients look at it.
+pub(crate) const REDIS_VERSION: &str = "7.2.4";
+
 /// The argument at `index` as a key of `keyspace`.
 #[inline]
 fn key_at<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>, index: usize) -> Key<'a> {

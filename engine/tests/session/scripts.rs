@@ -31,6 +31,27 @@ fn a_script_without_declared_keys_is_executed_once_though_it_catches_errors() {
 }
 
 #[test]
+fn info_in_a_script_has_the_version_and_the_role_that_a_client_is_told() {
+    let mut node = Node::new(None);
+    let outside = node.told("INFO server replication\n").0;
+    for sections in ["", "ALL", "replication Server"] {
+        let call = format!("EVAL \"return redis.call('info', unpack(ARGV))\" 0 {sections}\n");
+        let inside = node.told(&call).0;
+        assert!(inside.contains("\nredis_version:") && inside.contains("\nrole:"), "{inside}");
+        for line in inside.lines().skip(1) {
+            assert!(outside.lines().any(|told| told == line), "{line} is not in {outside}");
+        }
+    }
+}
+
+#[test]
+fn a_script_that_asks_for_figures_of_info_is_refused_and_undone() {
+    let said =
+        told("EVAL \"redis.call('incr', 'k') redis.call('info', 'memory')\" 1 k\nEXISTS k\n");
+    assert!(said.0.starts_with("-LIMIT ") && said.0.ends_with("\n:0\n"), "{said:?}");
+}
+
+#[test]
 fn a_full_node_lets_a_script_release_a_lock_and_take_none() {
     let mut node = Node::new(None);
     node.told("SET lock 1\nSET other 1\nCONFIG SET maxmemory 1\n");

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use piccolo_schema::ids::Slot;
 use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
 
+use super::info;
 use super::timer::Timer;
 use crate::command::bad_argument::BadArgument;
 use crate::command::in_slot;
@@ -192,6 +193,7 @@ impl Reach<'_, '_> {
             (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
             (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
             (Place::Session(C::LastSave), _) => reply.integer(self.last_save as i64),
+            (Place::Session(C::Info), _) => info::write(args, reply)?,
             (Place::Session(C::Command), _) => docs::command(args, reply),
             (Place::Container(_), _) if command.name == "command" => docs::command(args, reply),
             (Place::Session(C::Help), _) => help::write(args, reply),

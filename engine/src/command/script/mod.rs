@@ -3,6 +3,7 @@
 //! A script that a limit or SCRIPT KILL ends is *aborted*: its execution is undone.
 
 mod calls;
+mod info;
 pub(crate) mod texts;
 pub(crate) mod timer;
 

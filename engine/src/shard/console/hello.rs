@@ -2,7 +2,7 @@
 
 use super::client::BAD_NAME;
 use super::dialogue::Dialogue;
-use super::info::REDIS_VERSION;
+use crate::command::REDIS_VERSION;
 use crate::resp::{Args, Reply};
 use crate::shard::clients::session::{Door, is_name};
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use crate::command;
+use crate::command::{self, REDIS_VERSION};
 use crate::measures::calls::{CallResult, Number, OTHER};
 use crate::measures::counters::Shared;
 use crate::measures::pulse::Process;
@@ -14,9 +14,6 @@ use crate::shard::clients::session::Door;
 use crate::shard::context::Context;
 use crate::shard::mesh::errand::Baseline;
 use crate::store::Policy;
-
-/// The version of Redis whose commands and replies are spoken. Clients look at it.
-pub(super) const REDIS_VERSION: &str = "7.2.4";
 
 /// What INFO is about.
 pub(super) struct Subject<'a> {
