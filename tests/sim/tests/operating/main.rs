@@ -4,6 +4,7 @@
 mod cuts;
 mod leaving;
 mod log;
+mod members;
 mod status;
 
 use std::ops::Range;

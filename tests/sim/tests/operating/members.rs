@@ -1,0 +1,120 @@
+//! What an operator is told while nodes join.
+
+use piccolo_engine::admin::recovery::RecoveryReply;
+use piccolo_sim::cluster::Begin;
+use piccolo_sim::for_seeds;
+
+use super::*;
+
+/// A settled cluster with three replicas and `--sync always`, and spare hosts that can join it.
+fn cluster_with_spares(seed: u64, nodes: usize, spares: usize) -> World {
+    let hosts = 0..nodes + spares;
+    let shards: Vec<u16> = hosts.clone().map(|host| 1 + ((seed >> host) % 2) as u16).collect();
+    let mut world = World::with_copies(seed, &shards, 3);
+    for host in hosts {
+        world.give_drive(host, Keeps::Keys, SyncPolicy::Always);
+    }
+    begin_all(&mut world, nodes);
+    world.settle(60 * SECOND);
+    world.checkers.slow = true;
+    world
+}
+
+fn is_ready(world: &mut World, host: usize) -> bool {
+    world.life(host).node.not_ready_because().is_none()
+}
+
+/// Slots in which any replica lists a host as a voter: the leader does so before the host knows.
+fn held_by(world: &mut World, host: usize) -> usize {
+    let node = world.life(host).node.me();
+    let is_held = |slot: &Slot| {
+        let lives = world.hosts.iter().filter_map(|host| host.life.as_ref());
+        lives.filter_map(|life| life.probe(*slot)).any(|probe| probe.config.has_voter(node))
+    };
+    Slot::all().filter(is_held).count()
+}
+
+/// One failure costs no slot its majority, even amid moves, so `piccolo remove` must not refuse.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_that_dies_during_a_join_after_a_leave_can_be_removed() {
+    let name = "a_node_that_dies_during_a_join_after_a_leave_can_be_removed";
+    for_seeds(name, 0..4, |seed| {
+        let nodes = if seed % 4 < 2 { 5 } else { 4 };
+        let (mut world, newcomer) = (cluster_with_spares(seed, nodes, 1), nodes);
+        world.status_check = Some(StatusCheck::default());
+        world.add_busy_clients(2, &[2, 3], 10);
+        world.leave(1);
+        world.drain(&[1]);
+
+        // Slow links keep the moves under way until the kill.
+        let fair = world.network.weather;
+        world.network.weather.delay_micros = (15_000, 20_000);
+        world.start(newcomer, &Begin::Join(vec![2, 3]));
+        let moved = world.time.below(usize::from(Slot::COUNT) / 3);
+        world.run_until("slots move", 120 * SECOND, |world| held_by(world, newcomer) >= moved);
+        assert!(!is_ready(&mut world, newcomer));
+        world.kill(0);
+        world.network.weather = fair;
+        if seed % 2 == 1 {
+            // As on an overloaded machine.
+            for host in world.running() {
+                let span = world.time.micros(0..=4_000_000);
+                world.stall_shards(host, span);
+            }
+            world.run(4 * SECOND);
+        }
+
+        world.run_until("every node would accept the removal", 15 * SECOND, |world| {
+            world.running().into_iter().all(|host| {
+                let status = world.life(host).status();
+                let recovery = RecoveryReply::of(&status);
+                status.majority && recovery.dead == ["node-0"] && !recovery.is_needed()
+            })
+        });
+        world.remove(2, 0).unwrap();
+        world.run_until("the newcomer is ready", 30 * SECOND, |world| is_ready(world, newcomer));
+        world.quiet_clients();
+        settles_and_says_so(&mut world);
+        world.audit();
+    });
+}
+
+/// `/readyz` speaks of one node, and the founder lacks nothing. Only 200 from all nodes, or OK from
+/// `status`, says that one of them may fail.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn during_growth_the_founder_stays_ready_and_newcomers_and_status_tell_of_missing_replicas() {
+    let name =
+        "during_growth_the_founder_stays_ready_and_newcomers_and_status_tell_of_missing_replicas";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster_with_spares(seed, 1, 2);
+        world.fill(Slot::all().next().unwrap(), 1 << 19, 0);
+        let fair = world.network.weather;
+        (world.network.weather.window_bytes, world.network.weather.delay_micros) =
+            (4 << 10, (15_000, 20_000));
+        for host in [1, 2] {
+            world.start(host, &Begin::Join(vec![0]));
+        }
+        world.run_until("the founder knows of both", 30 * SECOND, |world| {
+            world.life(0).status().members.len() == 3
+        });
+        let began = world.time.now;
+        world.run_until("all slots are copied", 300 * SECOND, |world| {
+            let lacking = [1, 2].map(|host| held_by(world, host) < usize::from(Slot::COUNT));
+            for host in [1, 2].into_iter().filter(|host| lacking[host - 1]) {
+                assert!(!is_ready(world, host), "{}", world.describe());
+            }
+            if lacking == [true, true] {
+                assert_eq!(world.life(0).node.not_ready_because(), None);
+            }
+            let is_copied = lacking == [false, false];
+            let (grade, text) = status_at(world, 0);
+            assert!(is_copied || grade != Grade::Ok, "{text}\n{}", world.describe());
+            is_copied
+        });
+        assert!(world.time.now.since(began) > 3 * SECOND, "the copies took no time");
+        world.network.weather = fair;
+        settles_and_says_so(&mut world);
+    });
+}
