@@ -101,6 +101,30 @@ impl Group {
         true
     }
 
+    /// Notes that the vote was passed to a process that may not be the direct successor. The other
+    /// replica may have committed writes with an earlier process, in terms that this replica
+    /// cannot know: see [`Self::needs_new_era`].
+    pub fn mark_successor_unverified(&mut self) {
+        self.is_successor_unverified = true;
+    }
+
+    /// Whether the caller must call [`Self::begin_new_era`], to fence what the other replica
+    /// may have committed with an earlier successor. The commit with the present successor comes
+    /// first: after it the other replica can win no election, so only one of the two goes on.
+    #[inline]
+    pub fn needs_new_era(&self) -> bool {
+        self.is_successor_unverified && self.serves() && self.config_committed()
+    }
+
+    /// As [`Self::revive`], but the voter that follows keeps its vote, and is sent the slot again.
+    pub fn begin_new_era(&mut self, heard: (Era, Term), out: &mut Vec<Effect>) {
+        let follower = self.config.voters.iter().copied().find(|voter| self.is_synced(*voter));
+        self.revive(heard, out);
+        if let Some(follower) = follower {
+            self.change_config(vec![self.me, follower], Vec::new(), out);
+        }
+    }
+
     /// Replicates the latest config, in which one voter has another id now.
     pub(super) fn repeat_config(&mut self, out: &mut Vec<Effect>) {
         self.change_config(self.config.voters.clone(), self.config.learners.clone(), out);

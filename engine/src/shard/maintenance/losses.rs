@@ -47,6 +47,7 @@ pub(crate) struct Losses {
     begun: Toll,
     revived: Toll,
     incomplete: Toll,
+    unverified: Toll,
     overtaken: Toll,
     unreadable: Toll,
     /// When the first and the last of them was noted.
@@ -74,6 +75,14 @@ impl Losses {
         self.note(context.now.moment);
     }
 
+    /// Counts and notes a slot that goes on beside a node that restarted without its data, while
+    /// the third replica is unreachable.
+    pub(super) fn is_unverified(&mut self, context: &mut Context, slot: Slot) {
+        context.counters.slots_lost += 1;
+        self.unverified.add(slot, 0);
+        self.note(context.now.moment);
+    }
+
     /// Notes a slot that others began anew while this node led it, and the keys that go with it.
     pub(super) fn overtaken(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.overtaken.add(slot, keys);
@@ -97,11 +106,13 @@ impl Losses {
         if now.since(last) < QUIET && now.since(first) < QUIET_MAX {
             return Vec::new();
         }
-        let Self { begun, revived, incomplete, overtaken, unreadable, .. } = std::mem::take(self);
+        let Self { begun, revived, incomplete, unverified, overtaken, unreadable, .. } =
+            std::mem::take(self);
         let lines = [
             data_lost(shard, &begun),
             went_on(shard, &revived),
             possibly_lost(shard, &incomplete),
+            not_verified(shard, &unverified),
             taken_over(shard, &overtaken),
             not_understood(shard, &unreadable),
         ];
@@ -134,6 +145,16 @@ fn possibly_lost(shard: u16, incomplete: &Toll) -> Option<String> {
     Some(format!(
         "DATA LOST (possibly): {went_on}; acknowledged writes that only the lost replicas held are \
          missing"
+    ))
+}
+
+/// What the operator is told of slots that go on beside an unverified successor.
+fn not_verified(shard: u16, unverified: &Toll) -> Option<String> {
+    let (slots, go) = unverified.named("goes", "go")?;
+    Some(format!(
+        "DATA LOST (possibly): shard {shard}: {slots} {go} on with this node's replica: one other \
+         replica is unreachable, and one has restarted without its data. Writes are missing only \
+         if that node started more than once while this node was cut off; --data-dir rules that out"
     ))
 }
 

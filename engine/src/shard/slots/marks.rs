@@ -30,4 +30,6 @@ pub(crate) enum Event {
     Unreadable,
     /// Others began the slot anew while it led, and so many keys went with it.
     Overtaken { keys: usize },
+    /// It began a new era, since an unreachable replica may hold later writes.
+    UnverifiedSuccessor,
 }

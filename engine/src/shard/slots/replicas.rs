@@ -43,6 +43,9 @@ impl Slots {
                 group.refuse_snapshot(out);
             }
         });
+        if self.seats[place].group.as_ref().is_some_and(|group| group.needs_new_era()) {
+            self.fence_earlier_successors(around, place);
+        }
     }
 
     /// Whether a snapshot of a slot comes too early after one that could not be read.

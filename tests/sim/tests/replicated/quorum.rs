@@ -88,7 +88,13 @@ fn restart_beside_a_cut(seed: u64, has_disks: bool, is_cut_first: bool) {
     world.settle(90 * SECOND);
     world.quiet_clients();
     world.audit();
-    assert_eq!(slots_lost(&world), 0, "{}", world.describe());
+    reports_only_a_possible_loss_and_only_without_disks(&world, has_disks);
+}
+
+/// Without a disk host 1 cannot know that host 2 has started only once.
+fn reports_only_a_possible_loss_and_only_without_disks(world: &World, has_disks: bool) {
+    assert_eq!(slots_lost(world) == 0, has_disks, "{}", world.describe());
+    assert!((0..3).all(|host| !world.has_said(host, "DATA LOST:")), "{:?}", world.said);
 }
 
 #[test]
@@ -124,7 +130,7 @@ fn the_majority_serves_after_a_tcp_cut_and_a_restart() {
         world.settle(90 * SECOND);
         world.quiet_clients();
         world.audit();
-        assert_eq!(slots_lost(&world), 0, "{}", world.describe());
+        reports_only_a_possible_loss_and_only_without_disks(&world, seed % 2 == 0);
     });
 }
 
@@ -146,6 +152,64 @@ fn a_replica_that_missed_a_whole_life_of_the_successor_undoes_no_write() {
         world.network.cuts.retain(|(from, to)| from + to == 1);
         world.run(10 * SECOND);
         world.network.cuts.clear();
+        world.settle(90 * SECOND);
+        world.audit();
+    });
+}
+
+/// Hosts 1 and 2 acknowledge writes that host 0 misses. Then host 2 crashes, and its next life
+/// reaches only host 0.
+fn miss_a_life_and_the_third_replica(world: &mut World, is_wiped: bool) {
+    stop(world, 2);
+    cut_off(world, 0);
+    world.start(2, &Begin::Join(vec![0, 1]));
+    world.run_until("the majority serves", 10 * SECOND, |world| world.is_served_without(0));
+    world.overwrite_all(1);
+    // Eras are ordered by the clock, in steps of two seconds.
+    world.run(2 * SECOND);
+    world.kill(2);
+    if is_wiped {
+        world.give_drive(2, Keeps::Keys, SyncPolicy::Always);
+    }
+    world.network.cuts.clear();
+    cut_off(world, 1);
+    world.start(2, &Begin::Join(vec![0]));
+    world.run(20 * SECOND);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_successor_with_its_disk_waits_for_the_replica_that_has_the_writes() {
+    let name = "a_successor_with_its_disk_waits_for_the_replica_that_has_the_writes";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 3, true);
+        miss_a_life_and_the_third_replica(&mut world, false);
+        world.network.cuts.clear();
+        world.settle(90 * SECOND);
+        world.audit();
+        assert_eq!(slots_lost(&world), 0, "{}", world.describe());
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_successor_without_its_data_goes_on_with_a_reported_loss_and_later_writes_stay() {
+    let name = "a_successor_without_its_data_goes_on_with_a_reported_loss_and_later_writes_stay";
+    for_seeds(name, 0..4, |seed| {
+        let has_disks = seed % 2 == 0;
+        let mut world = cluster(seed, 3, has_disks);
+        (world.checkers.votes_twice, world.checkers.split) = (true, true);
+        miss_a_life_and_the_third_replica(&mut world, has_disks);
+        assert!(world.is_served_without(1), "{}", world.describe());
+        let counted = world.life(0).shared.iter().map(|shared| shared.slots_lost.get());
+        assert_eq!(counted.sum::<u64>(), u64::from(Slot::COUNT));
+        assert!(world.has_said(0, "DATA LOST (possibly)"));
+
+        world.history.forfeit(|_| true);
+        world.history.recover();
+        world.overwrite_all(0);
+        world.network.cuts.clear();
+        world.run(2 * SECOND);
         world.settle(90 * SECOND);
         world.audit();
     });
