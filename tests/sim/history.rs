@@ -155,7 +155,7 @@ impl Register {
 /// the outcome of its write is unknown, or that its read is not retried because the retry might see
 /// a later write of the same client.
 pub fn is_owed_to_a_loss(error: &str) -> bool {
-    let overtaken = "CLUSTERDOWN the node that was asked went away.";
+    let overtaken = "CLUSTERDOWN the leader of the slot changed, or the link to it broke,";
     if error.contains("Wrote") {
         error.starts_with("UNKNOWN")
     } else {

@@ -23,7 +23,10 @@ pub(crate) enum ClusterError {
     )]
     Overdue,
     /// A read got no answer.
-    #[error("CLUSTERDOWN the node that was asked went away. Nothing was changed; try again.")]
+    #[error(
+        "CLUSTERDOWN the leader of the slot changed, or the link to it broke, before it answered. \
+         Nothing was changed; try again."
+    )]
     ReadLost,
     /// The link to the node that asked is full.
     #[error(
