@@ -4,6 +4,7 @@
 mod bulk;
 mod changes;
 mod collections;
+mod rename;
 mod undo;
 mod watch;
 

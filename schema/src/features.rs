@@ -47,6 +47,9 @@ pub const KEPT_DIRECTORY: u64 = 1 << 12;
 /// It answers `SHARD.KEYSPACE`, by which INFO counts the keys of the cluster.
 pub const KEY_COUNTS: u64 = 1 << 13;
 
+/// It reads the record that moves a value to another key.
+pub const RENAMES: u64 = 1 << 14;
+
 /// What this build can do.
 pub const SPOKEN: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -56,4 +59,5 @@ pub const SPOKEN: u64 = DATABASES
     | SHORT_CURSORS
     | MAKES_ROOM
     | ROLL_CALLS
+    | RENAMES
     | RESERVED_VOTES;

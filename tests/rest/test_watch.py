@@ -27,6 +27,7 @@ CHANGES = [
     ([("SET", b"{k}\xff", b"\xfe")], [("put", {"base64": "e2t9/w=="}, "/g==")]),
     ([("SET", ODD_KEY, "")], [("put", ODD_KEY, "")]),
     ([("SET", "{k}huge", "v" * 20 * MIB)], [("put", "{k}huge", 20 * MIB)]),
+    ([("RENAME", "{k}huge", "{k}vast")], [("delete", "{k}huge"), ("put", "{k}vast", 20 * MIB)]),
     ([("FLUSHDB",)], [("reset", "flushed")]),
 ]
 

@@ -14,7 +14,7 @@ pub(super) fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         return BadArgument::NoSuchKey.write(reply);
     }
     if from.bytes != to.bytes {
-        carry(from, (keyspace.database(), to), Way::Move, keyspace);
+        keyspace.rename(from, keyspace.database(), to);
     }
     reply.ok();
 }
@@ -26,7 +26,7 @@ pub(super) fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
     }
     let free = keyspace.get(to).is_none();
     if free {
-        carry(from, (keyspace.database(), to), Way::Move, keyspace);
+        keyspace.rename(from, keyspace.database(), to);
     }
     reply.integer(i64::from(free));
 }
@@ -72,36 +72,16 @@ fn carry_if_free(
     keyspace.select(database);
     let goes = is_there && (way == Way::Copy { replace: true } || keyspace.get(to).is_none());
     keyspace.select(own);
-    if goes {
-        carry(from, (database, to), way, keyspace);
+    match way {
+        Way::Move if goes => keyspace.rename(from, database, to),
+        Way::Copy { .. } if goes => keyspace.copy(from, database, to),
+        Way::Move | Way::Copy { .. } => {}
     }
     reply.integer(goes.into());
 }
 
 fn both<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<'a>, Key<'a>) {
     (key_at(args, keyspace, 1), key_at(args, keyspace, 2))
-}
-
-fn carry(
-    from: Key<'_>,
-    (database, to): (Database, Key<'_>),
-    way: Way,
-    keyspace: &mut Keyspace<'_>,
-) {
-    let own = keyspace.database();
-    let Some(entry) = keyspace.look(from) else { return };
-    // Copied: writing the one key may move the other's entry.
-    let (value, meta, expires) = (entry.value.to_vec(), entry.meta.to_vec(), entry.expires);
-    let collection = keyspace.take_collection(from, way != Way::Move);
-    if way == Way::Move {
-        keyspace.remove(from);
-    }
-    keyspace.select(database);
-    match collection {
-        Some(collection) => keyspace.put_collection(to, collection, expires),
-        None => keyspace.put_meta(to, &value, &meta, expires),
-    }
-    keyspace.select(own);
 }
 
 /// Reads `[DB number] [REPLACE]`: where the other key is, and whether it may be written over.

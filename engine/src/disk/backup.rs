@@ -29,8 +29,9 @@ impl Backup {
         let (node, mut reader) = loop {
             let node = NodeFile::read(source)?.ok_or(DiskError::Unused)?;
             let reader = Reader::open(source, &node)?;
-            // Else a rewrite has just ended, and taken segments with it.
-            if NodeFile::read(source)?.is_some_and(|again| again.segments == node.segments) {
+            // Else a rewrite has just ended and taken segments with it, or the format has risen.
+            let is_same = |it: NodeFile| it.segments == node.segments && it.format == node.format;
+            if NodeFile::read(source)?.is_some_and(is_same) {
                 break (node, reader);
             }
         };

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use super::directory::is_unreadable;
 
-/// The format that is written, and the newest that is read.
-pub(super) const FORMAT: u16 = 3;
+/// The newest format. It adds the record of a rename.
+pub(super) const FORMAT: u16 = 4;
 
 const WAY_OUT: &str = "start the node on a backup, or on what `piccolo backup --up-to-damage` \
                        saves of this directory; where other nodes have copies, on an empty one";

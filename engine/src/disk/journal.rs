@@ -3,6 +3,7 @@
 
 mod backoff;
 mod images;
+mod renames;
 mod replacement;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -21,6 +21,8 @@ pub struct Block {
     pub(super) ends_rewrite: bool,
     /// Somebody waits until it is on disk.
     pub(super) is_urgent: bool,
+    /// It or a later block may have the record of a rename.
+    pub(super) has_rename: bool,
 }
 
 impl Block {
@@ -37,6 +39,7 @@ impl Block {
             ticket,
             ends_rewrite: false,
             is_urgent: false,
+            has_rename: false,
         }
     }
 }

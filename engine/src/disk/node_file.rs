@@ -16,12 +16,17 @@ use super::{roster, segment};
 
 const MAGIC: &[u8] = b"PICONODE";
 pub(super) const COPIES: [&str; 2] = ["node", "node.copy"];
+/// The format that is written until the log needs a newer one, so that release 0.2.0 can go on
+/// with the directory.
+const WRITTEN_FORMAT_MIN: u16 = 3;
 /// Bytes of a copy that are looked at.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// What the file says.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NodeFile {
+    /// Of the directory: a version that knows only earlier ones refuses it. It never falls.
+    pub(super) format: u16,
     pub(crate) roster: Roster,
     pub(crate) name: String,
     /// Their numbers. Others are left over from a deletion, or have no block yet.
@@ -38,7 +43,8 @@ impl NodeFile {
     /// That of a node which has been in no cluster.
     pub(crate) fn blank(name: &str) -> Self {
         let (roster, name) = (Roster::default(), name.to_owned());
-        Self { roster, name, segments: 1..1, rewrite: 0, certain: 0, doubtful: 0 }
+        let format = WRITTEN_FORMAT_MIN;
+        Self { format, roster, name, segments: 1..1, rewrite: 0, certain: 0, doubtful: 0 }
     }
 
     /// Reads it; `None` if no node has used the directory.
@@ -54,8 +60,9 @@ impl NodeFile {
                 bytes => bytes?,
             };
             match content(&bytes) {
-                Some((1..=FORMAT, fields)) => {
-                    return Self::parse(fields, 1 - copy).map(Some).ok_or(DiskError::NodeFile);
+                Some((format @ 1..=FORMAT, fields)) => {
+                    let node = Self::parse(format.max(WRITTEN_FORMAT_MIN), fields, 1 - copy);
+                    return node.map(Some).ok_or(DiskError::NodeFile);
                 }
                 Some((format, _)) => return Err(DiskError::Newer(format)),
                 None => {}
@@ -65,12 +72,12 @@ impl NodeFile {
         if is_used || has_unreadable { Err(DiskError::NodeFile) } else { Ok(None) }
     }
 
-    fn parse(mut fields: Fields<'_>, doubtful: usize) -> Option<Self> {
+    fn parse(format: u16, mut fields: Fields<'_>, doubtful: usize) -> Option<Self> {
         let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
         let (rewrite, certain) = (fields.u64()?, fields.u64()?);
         let name = fields.text()?.to_owned();
         let roster = Roster { cluster, members: roster::read(fields)? };
-        Some(Self { roster, name, segments, rewrite, certain, doubtful })
+        Some(Self { format, roster, name, segments, rewrite, certain, doubtful })
     }
 
     /// The first segment of the rewrite that is under way.
@@ -99,7 +106,7 @@ impl NodeFile {
         let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_counted(self.name.as_bytes(), &mut content);
         roster::write(&self.roster.members, &mut content);
-        let bytes = framed(FORMAT, &content);
+        let bytes = framed(self.format, &content);
         for _ in COPIES {
             // By its name: the file that is open may have been deleted.
             directory.close(COPIES[self.doubtful]);

@@ -40,6 +40,8 @@ struct Image {
     table: Tables,
     cursor: u64,
     replaces: bool,
+    /// A change with a rename was passed over: the next piece has what the image needs of it.
+    awaits_piece: bool,
 }
 
 impl Replay {
@@ -94,12 +96,16 @@ impl Replayed {
         match item {
             LogItem::Change { version, records } => {
                 self.stand.last = version;
-                // One that replaces has no change item in its midst, unless it was abandoned.
-                self.image.take_if(|image| image.replaces);
+                // No change item comes in the midst of one that replaces, or in place of an awaited
+                // piece, unless the image was abandoned.
+                self.image.take_if(|image| image.replaces || image.awaits_piece);
                 if let Some(table) = &mut self.table {
                     apply(table, hasher, records, None)?;
                 } else if let Some(image) = &mut self.image {
-                    apply(&mut image.table, hasher, records, Some(image.cursor))?;
+                    image.awaits_piece = record::has_rename(records);
+                    if !image.awaits_piece {
+                        apply(&mut image.table, hasher, records, Some(image.cursor))?;
+                    }
                 }
             }
             // What is only repeated is passed over, so that no slot is in memory twice.
@@ -111,7 +117,7 @@ impl Replayed {
             LogItem::Piece { cursor, records } => {
                 if let Some(image) = &mut self.image {
                     apply(&mut image.table, hasher, records, None)?;
-                    image.cursor = cursor;
+                    (image.cursor, image.awaits_piece) = (cursor, false);
                 }
             }
             LogItem::Stands(stand) => self.stand = stand,

@@ -27,12 +27,17 @@ pub struct Changes {
     pub spans: Vec<(u64, Range<usize>)>,
     /// There were more than [`CHANGE_BYTES_MAX`], and they are not kept.
     pub too_long: bool,
+    /// One of the records is a [`Record::Rename`], for which the spans do not suffice.
+    pub has_rename: bool,
+    /// Some member cannot read a [`Record::Rename`], so none is written. A setting: it outlasts
+    /// [`Self::clear`].
+    pub avoids_renames: bool,
     /// What has been done to the collection that is being changed.
     pub(super) operations: Vec<u8>,
 }
 
 impl Changes {
-    fn push(&mut self, database: Database, hash: u64, record: &Record<'_>) {
+    pub(super) fn push(&mut self, database: Database, hash: u64, record: &Record<'_>) {
         if self.too_long {
             return;
         }
@@ -40,7 +45,7 @@ impl Changes {
         record.write_in(database, &mut self.records);
         self.spans.push((hash, start..self.records.len()));
         if self.records.len() > CHANGE_BYTES_MAX {
-            *self = Self { too_long: true, ..Self::default() };
+            *self = Self { too_long: true, avoids_renames: self.avoids_renames, ..Self::default() };
         }
     }
 
@@ -53,7 +58,7 @@ impl Changes {
     pub fn clear(&mut self) {
         self.records.clear();
         self.spans.clear();
-        self.too_long = false;
+        (self.too_long, self.has_rename) = (false, false);
     }
 }
 
@@ -109,5 +114,22 @@ impl Keyspace<'_> {
         {
             changes.push(self.tables.database(), key.hash, &Record::Put(entry));
         }
+    }
+}
+
+#[cfg(test)]
+impl Changes {
+    /// What a leader with these tables sends to a snapshot at `cursor`.
+    pub(super) fn behind(
+        &self,
+        tables: &Tables,
+        hasher: &crate::store::KeyHasher,
+        cursor: piccolo_ring::group::Cursor,
+    ) -> Vec<u8> {
+        if self.has_rename {
+            return tables.records_behind(hasher, &self.records, cursor).unwrap();
+        }
+        let spans = self.spans.iter().filter(|(hash, _)| *hash < cursor.below);
+        spans.flat_map(|(_, span)| self.records[span.clone()].iter().copied()).collect()
     }
 }

@@ -185,6 +185,7 @@ impl Shard {
                 maintenance.members_changed(slots, &around.context, &before);
                 slots.eviction.relieve_others(&around.context, &slots.seats, &before);
                 around.peers.follow_members(&mut around.context);
+                slots.revise_renames(&around.context);
                 slots.revise_safeguards(&around.context);
                 console.members_changed();
             }

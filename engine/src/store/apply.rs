@@ -4,12 +4,12 @@ use bytes::Bytes;
 use piccolo_schema::database::Database;
 
 use super::collection::{Editor, OwnedCollection};
-use super::record::{self, Alter, Patch, Record};
+use super::record::{self, Alter, Patch, Record, Rename};
 use super::{HELD_BYTES_MIN, KeyHasher, SlotTable, Tables};
 use crate::lender::Lender;
 
 /// Applies records to a table. Tables that they empty are kept, to be dropped in steps. A value
-/// that is nearly all of the records is not copied.
+/// that is nearly all of the records is not copied. Returns whether one of them is a rename.
 ///
 /// # Errors
 ///
@@ -19,16 +19,17 @@ pub fn apply(
     hasher: KeyHasher,
     all: &Bytes,
     cleared: &mut Vec<Tables>,
-) -> Result<(), record::NotARecord> {
+) -> Result<bool, record::NotARecord> {
     let mut lender = Lender::default();
     if all.len() >= HELD_BYTES_MIN {
         lender.open(all.clone());
     }
-    let mut records = &all[..];
+    let (mut records, mut has_rename) = (&all[..], false);
     while let Some((database, record)) = record::take_next(&mut records)? {
+        has_rename |= matches!(record, Record::Rename(_));
         cleared.extend(apply_record(table, hasher, database, &record, &lender)?);
     }
-    Ok(())
+    Ok(has_rename)
 }
 
 /// Applies one record, whose value is held where it lies if `lender` has that. Returns what the
@@ -52,6 +53,7 @@ pub(crate) fn apply_record(
         }
         Record::Patch(patch) => apply_patch(table, hasher, patch)?,
         Record::Alter(alter) => apply_alter(tables, hasher, alter)?,
+        Record::Rename(rename) => apply_rename(tables, hasher, rename)?,
         Record::Delete(key) => {
             table.remove(hasher.hash(key), key);
         }
@@ -75,6 +77,26 @@ fn apply_alter(
     let read = Editor::new(&mut collection, &hasher, None).repeat(operations);
     tables.put_collection(hash, key, collection, expires, version);
     read.ok_or(record::NotARecord)
+}
+
+#[cold]
+fn apply_rename(
+    tables: &mut Tables,
+    hasher: KeyHasher,
+    rename: &Rename<'_>,
+) -> Result<(), record::NotARecord> {
+    let Rename { key, database, target, expires, version } = *rename;
+    let (hash, target_hash) = (hasher.hash(key), hasher.hash(target));
+    if let Some(collection) = tables.open.take_collection(hash, key) {
+        tables.open.remove(hash, key);
+        tables.select(database).remove(target_hash, target);
+        tables.put_collection(target_hash, target, collection, expires, version);
+    } else {
+        let string = tables.open.share_string(hash, key).ok_or(record::NotARecord)?;
+        tables.open.remove(hash, key);
+        tables.select(database).put_string(target_hash, target, string, expires, version);
+    }
+    Ok(())
 }
 
 /// Changes an entry as its leader has, where it was the same.
@@ -152,7 +174,7 @@ mod tests {
                 change(&mut keyspace, key, what, size, expires);
                 prop_assert!(changes.records.len() < 700);
                 let taken = apply(&mut follower, hasher, &changes.records.into(), &mut cleared);
-                prop_assert_eq!(taken, Ok(()));
+                prop_assert_eq!(taken, Ok(false));
                 prop_assert_eq!(leader.digest(&hasher), follower.digest(&hasher));
             }
         }

@@ -5,9 +5,10 @@
 //! metadata (1 byte, only if flagged), key, value, metadata; for one changed in part: flags,
 //! version, expiry, key length, offset (4 bytes LE), length of the new bytes, key, new bytes; for
 //! a collection altered: flags, version, expiry, kind (1 byte), key length, length of the
-//! operations, key, operations; for an entry deleted: key length, key; for a table emptied:
-//! nothing. A record of another database than the first has a tag and the database's number
-//! (1 byte) in front of it.
+//! operations, key, operations; for a value renamed: flags, version, expiry, the target's database
+//! (1 byte), lengths of source and target, source, target; for an entry deleted: key length, key;
+//! for a table emptied: nothing. A record of another database than the first has a tag and the
+//! database's number (1 byte) in front of it.
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
@@ -23,6 +24,7 @@ const CLEAR: u8 = 3;
 const PATCH: u8 = 4;
 const IN: u8 = 5;
 const ALTER: u8 = 6;
+const RENAME: u8 = 7;
 const EXPIRES: u8 = 1;
 const META: u8 = 2;
 
@@ -35,6 +37,8 @@ pub enum Record<'a> {
     Patch(Patch<'a>),
     /// The key holds the collection that it held, or an empty one, after these operations.
     Alter(Alter<'a>),
+    /// The key, which holds something, holds nothing, and another key holds that instead.
+    Rename(Rename<'a>),
     /// The key holds nothing.
     Delete(&'a [u8]),
     /// No key of the database holds anything in this slot.
@@ -71,14 +75,30 @@ pub struct Alter<'a> {
     pub version: Version,
 }
 
+/// A value that has moved to another key of its slot, with its metadata.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rename<'a> {
+    /// The source, in the database of the record.
+    pub key: &'a [u8],
+    /// Of the target.
+    pub database: Database,
+    /// Whatever it held is gone.
+    pub target: &'a [u8],
+    /// When the target ends.
+    pub expires: Option<UnixMillis>,
+    /// The target's version.
+    pub version: Version,
+}
+
 impl<'a> Record<'a> {
-    /// The key that it is about, unless it is about all.
+    /// The key that it is about, unless it is about all. Of a rename that is the source.
     #[inline]
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
             Self::Put(Entry { key, .. })
             | Self::Patch(Patch { key, .. })
             | Self::Alter(Alter { key, .. })
+            | Self::Rename(Rename { key, .. })
             | Self::Delete(key) => Some(key),
             Self::Clear => None,
         }
@@ -99,6 +119,7 @@ impl<'a> Record<'a> {
             Self::Put(entry) => write_put(entry, to),
             Self::Patch(patch) => write_patch(patch, to),
             Self::Alter(alter) => write_alter(alter, to),
+            Self::Rename(rename) => write_rename(rename, to),
             Self::Delete(key) => {
                 to.push(DELETE);
                 to.extend((key.len() as u32).to_le_bytes());
@@ -141,6 +162,16 @@ fn write_alter(alter: &Alter<'_>, to: &mut Vec<u8>) {
     to.extend((alter.operations.len() as u32).to_le_bytes());
     to.extend_from_slice(alter.key);
     to.extend_from_slice(alter.operations);
+}
+
+#[inline(never)]
+fn write_rename(rename: &Rename<'_>, to: &mut Vec<u8>) {
+    write_stamp([RENAME, 0], rename.version, rename.expires, to);
+    to.push(rename.database.number());
+    to.extend((rename.key.len() as u32).to_le_bytes());
+    to.extend((rename.target.len() as u32).to_le_bytes());
+    to.extend_from_slice(rename.key);
+    to.extend_from_slice(rename.target);
 }
 
 #[inline]
@@ -196,6 +227,12 @@ pub fn parting(records: &[u8], bytes_max: usize) -> Option<usize> {
     }
 }
 
+/// Whether any of the records that can be read is a [`Record::Rename`].
+pub fn has_rename(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| take_next(&mut records).ok()?)
+        .any(|(_, record)| matches!(record, Record::Rename(_)))
+}
+
 /// The key of the first record, for who fetches ahead.
 #[inline]
 pub fn first_key(mut bytes: &[u8]) -> Option<&[u8]> {
@@ -220,6 +257,7 @@ pub fn read(bytes: &[u8]) -> Result<Option<(Record<'_>, &[u8])>, NotARecord> {
         CLEAR => (Record::Clear, rest),
         PATCH => read_patch(rest)?,
         ALTER => read_alter(rest)?,
+        RENAME => read_rename(rest)?,
         _ => return Err(NotARecord),
     };
     Ok(Some((record, rest)))
@@ -266,6 +304,21 @@ fn read_alter(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (key, rest) = take(rest, key_length)?;
     let (operations, rest) = take(rest, length)?;
     Ok((Record::Alter(Alter { key, kind, operations, expires, version }), rest))
+}
+
+#[cold]
+fn read_rename(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
+    let (flags, version, expires, rest) = read_stamp(bytes)?;
+    let (number, rest) = rest.split_first().ok_or(NotARecord)?;
+    let database = Database::of_node(*number).ok_or(NotARecord)?;
+    let (key_length, rest) = take_u32(rest)?;
+    let (target_length, rest) = take_u32(rest)?;
+    if flags & !EXPIRES != 0 || key_length.max(target_length) as usize > KEY_BYTES_MAX {
+        return Err(NotARecord);
+    }
+    let (key, rest) = take(rest, key_length)?;
+    let (target, rest) = take(rest, target_length)?;
+    Ok((Record::Rename(Rename { key, database, target, expires, version }), rest))
 }
 
 fn read_put(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
@@ -315,8 +368,15 @@ mod tests {
             let expires = expires.map(UnixMillis);
             let entry = Entry { meta: &meta, expires, ..Entry::new(&key, &value, version) };
             let patch = Patch { key: &key, offset: 70_000, bytes: &value, expires, version };
-            let records =
-                [Record::Put(entry), Record::Patch(patch), Record::Delete(&key), Record::Clear];
+            let database = Database::of_node(16).unwrap();
+            let rename = Rename { key: &key, database, target: &value, expires, version };
+            let records = [
+                Record::Put(entry),
+                Record::Patch(patch),
+                Record::Rename(rename),
+                Record::Delete(&key),
+                Record::Clear,
+            ];
             for record in records {
                 let mut bytes = Vec::new();
                 record.write(&mut bytes);
@@ -334,6 +394,11 @@ mod tests {
             let entry = Entry::new(&key, b"", version);
             let mut bytes = Vec::new();
             Record::Put(entry).write(&mut bytes);
+            prop_assert_eq!(read(&bytes), Err(NotARecord));
+            let database = Database::FIRST;
+            bytes.clear();
+            Record::Rename(Rename { key: b"k", database, target: &key, expires: None, version })
+                .write(&mut bytes);
             prop_assert_eq!(read(&bytes), Err(NotARecord));
         }
 

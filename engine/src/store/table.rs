@@ -2,6 +2,7 @@
 
 mod collections;
 mod expiry;
+mod strings;
 mod uses;
 mod walk;
 

@@ -1,5 +1,6 @@
 //! The entries of one slot: a table for each database that has any there.
 
+mod behind;
 mod pieces;
 
 use piccolo_schema::database::Database;

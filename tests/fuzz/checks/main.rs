@@ -16,7 +16,8 @@ mod scripts;
 mod spoken;
 
 use piccolo_engine::store::collection::Kind;
-use piccolo_engine::store::record::{Alter, Record};
+use piccolo_engine::store::record::{Alter, Record, Rename};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_sim::for_seeds;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -85,7 +86,14 @@ fn items_of_a_log_stand_damage() {
         change(&record)
     };
     let mut items = Kind::ALL.map(alter).to_vec();
-    items.extend([change(&put), [&[5, 0, 0, 0][..], &[2; 16]].concat(), vec![6, 0, 0, 0]]);
+    let rename = |key: &[u8]| {
+        let (database, version, mut record) = (Database::FIRST, Version::ZERO, Vec::new());
+        Record::Rename(Rename { key, database, target: b"set", expires: None, version })
+            .write(&mut record);
+        change(&record)
+    };
+    items.extend([change(&put), rename(b"k"), rename(b"list")]);
+    items.extend([[&[5, 0, 0, 0][..], &[2; 16]].concat(), vec![6, 0, 0, 0]]);
     assert!(log::hear(&items.concat()));
     for_seeds("items_of_a_log_stand_damage", 0..INPUTS / 40, |seed| {
         log::hear(&damaged(seed, 0, &items));

@@ -22,8 +22,8 @@ const LIMIT: Duration = Duration::from_mins(5);
 const BURST: usize = 4;
 
 /// Elements up to which no client may see an error while nodes join and leave. A collection that is
-/// renamed, or has arrived, goes into the log in one turn, which on a busy machine may outlast a
-/// lease.
+/// renamed across a cursor, or has arrived, goes into the log in one turn, which on a busy machine
+/// may outlast a lease.
 const SMOOTH_ELEMENTS_MAX: usize = 100_000;
 
 #[test]

@@ -49,7 +49,7 @@ fn neighbours_are_removed_page_by_page_at_leader_and_follower() {
         let (said, led) = steps_of(|| leader.run(line));
         let records = std::mem::take(&mut leader.changes).records.into();
         let (applied, followed) = steps_of(|| apply(&mut follower, hasher, &records, &mut vec![]));
-        assert_eq!((&said[..], applied), (reply, Ok(())));
+        assert_eq!((&said[..], applied), (reply, Ok(false)));
         assert_eq!(follower.digest(&hasher), leader.table.digest(&hasher), "{line}");
         let is_cheap = elements.is_none_or(|elements| led.max(followed) < elements / 2);
         assert!(is_cheap, "{line}: {led} and {followed} steps");

@@ -59,6 +59,16 @@ impl Journal {
         written
     }
 
+    /// Notes a change that records do not describe.
+    #[cold]
+    pub(crate) fn change_whole(&mut self, state: &SlotState<'_>) {
+        if self.has_lapsed(state.slot) {
+            self.restart_replacement(state.slot);
+        } else {
+            self.replace(state);
+        }
+    }
+
     /// How far the image of a slot is, if one is being written.
     pub(crate) fn image_cursor(&self, slot: Slot) -> Option<Cursor> {
         if self.has_lapsed(slot) {

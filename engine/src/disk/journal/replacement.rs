@@ -143,8 +143,13 @@ impl Journal {
                 behind.extend_from_slice(&before[..before.len() - rest.len()]);
             }
         }
+        self.add_to_replacement(slot, below, &behind);
+    }
+
+    /// Adds records to an image whose cursor stays where it is.
+    pub(super) fn add_to_replacement(&mut self, slot: Slot, below: u64, behind: &[u8]) {
         if !behind.is_empty() {
-            LogItem::Piece { cursor: below, records: &behind }.write(slot, &mut self.open.bytes);
+            LogItem::Piece { cursor: below, records: behind }.write(slot, &mut self.open.bytes);
             if let Some(begun) = self.replacements.get_mut(&slot).and_then(|it| it.begun.as_mut()) {
                 begun.owed_bytes += behind.len().div_ceil(CHANGE_SHARE);
             }

@@ -16,7 +16,7 @@ use crate::disk::{DiskError, Opening, SyncPolicy, Writer};
 use crate::lender::Lender;
 use crate::store::apply::apply_record;
 use crate::store::collection::{Editor, Kind, OwnedCollection};
-use crate::store::record::{Alter, Patch, Record};
+use crate::store::record::{Alter, Patch, Record, Rename};
 use crate::store::{Entry, KeyHasher, Tables};
 
 pub(super) const CLUSTER: ClusterId = ClusterId(1);
@@ -24,8 +24,8 @@ const HASHER: KeyHasher = KeyHasher::new(CLUSTER);
 const SHARDS: usize = 2;
 const SLOTS: usize = 4;
 const SEGMENT_BYTES: usize = 192 << 10;
-/// The key of a list, in which an operation shows that is done twice.
-const LIST: [u8; 1] = [15];
+/// The keys of lists, in which an operation shows that is done twice.
+const LISTS: [[u8; 1]; 2] = [[11], [15]];
 
 pub(super) struct Life {
     pub(super) writer: Writer<Disk>,
@@ -143,15 +143,20 @@ impl Life {
         let database = Database::of_node([0, 5, 0, 32][usize::from(key[0] % 4)]).unwrap();
         let table = past.table.select(database);
         let operations;
+        let target = &[key[0] ^ 4];
+        let exists = table.get(HASHER.hash(key), key).is_some();
         let record = match self.dice.below(100) {
             0 => Record::Clear,
             1..10 => Record::Delete(key),
-            _ if *key == LIST => {
+            80.. if exists && index == 0 => {
+                Record::Rename(Rename { key, database, target, expires: None, version })
+            }
+            _ if LISTS.contains(key) => {
                 operations = pushes(value);
                 let (kind, operations) = (Kind::List, &operations);
                 Record::Alter(Alter { key, kind, operations, expires: None, version })
             }
-            10..30 if table.get(HASHER.hash(key), key).is_some() => Record::Patch(Patch {
+            10..30 if exists => Record::Patch(Patch {
                 key,
                 offset: self.dice.below(8),
                 bytes: &value[..1],
@@ -170,6 +175,9 @@ impl Life {
             2 if past.table.bytes() > SEGMENT_BYTES / 2 => {
                 journal.expect_snapshot(slot, past.table.bytes());
                 journal.restart_replacement(slot);
+            }
+            _ if matches!(record, Record::Rename(_)) => {
+                journal.change_with_rename(&past.state(index), &records);
             }
             _ => journal.change(slot, version, &records),
         }

@@ -3,10 +3,12 @@ mod unreadable;
 
 use std::time::Duration;
 
-use piccolo_schema::ids::ClusterId;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{ClusterId, Slot, Version};
 use proptest::prelude::*;
 
 use super::backup::Backup;
+use super::item::LogItem;
 use super::message::{DiskTrouble, Lot};
 use super::node_file::{NodeFile, framed};
 use super::replay::Replay;
@@ -14,6 +16,7 @@ use super::segment::{BLOCK_HEAD_BYTES, name_of};
 use super::simulated::{Dice, Disk};
 use super::{Directory, DiskError, SyncPolicy};
 use crate::store::KeyHasher;
+use crate::store::record::{Patch, Record, Rename};
 use life::{CLUSTER, Life};
 
 const POLICIES: [SyncPolicy; 3] = [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::Never];
@@ -105,7 +108,7 @@ proptest! {
 
     #[test]
     fn items_of_any_bytes_are_applied_or_refused(
-        rest in prop::collection::vec(prop_oneof![Just(0), 1..=6_u8], 0..200),
+        rest in prop::collection::vec(prop_oneof![Just(0), 1..=7_u8], 0..200),
     ) {
         let mut replay = Replay::new(KeyHasher::new(CLUSTER), |slot| slot.index() == 0);
         let begins = [2, 0, 0, 0, 1];
@@ -113,6 +116,25 @@ proptest! {
         let refused = replay.take_in(&lot).is_err();
         prop_assert!(refused || rest.first() != Some(&0), "no item is of kind 0");
     }
+}
+
+/// The next life of a node goes on without the image, so no piece follows its renames.
+#[test]
+fn an_abandoned_image_is_dropped_before_it_misses_a_renamed_key() {
+    let (database, expires, version) = (Database::FIRST, None, Version::ZERO);
+    let (slot, mut items) = (Slot::default(), Vec::new());
+    LogItem::ImageBegins { replaces: false }.write(slot, &mut items);
+    LogItem::Piece { cursor: u64::MAX, records: &[] }.write(slot, &mut items);
+    for record in [
+        Record::Rename(Rename { key: b"a", database, target: b"b", expires, version }),
+        Record::Patch(Patch { key: b"b", offset: 0, bytes: b"!", expires, version }),
+    ] {
+        let mut records = Vec::new();
+        record.write(&mut records);
+        LogItem::Change { version, records: &records }.write(slot, &mut items);
+    }
+    let mut replay = Replay::new(KeyHasher::new(CLUSTER), |own| own == slot);
+    assert_eq!(replay.take_in(&Lot { items: items.into(), of_rewrite: false }), Ok(()));
 }
 
 /// Two lives with short values, all of it on disk.

@@ -8,6 +8,7 @@ use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 
 use crate::disk::directory::Directory;
+use crate::disk::error::FORMAT;
 use crate::disk::message::Block;
 use crate::disk::node_file::{COPIES, NodeFile};
 use crate::disk::reader::Reader;
@@ -152,6 +153,12 @@ impl<D: Directory> Chain<D> {
     }
 
     pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
+        if block.has_rename && self.node.format < FORMAT {
+            // First, so that an earlier version refuses the directory and does not call it damaged.
+            // After a failure the next segment writes the file again.
+            self.node.format = FORMAT;
+            self.node.write(&mut self.directory)?;
+        }
         let open = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let Block { item_bytes, shard, wall, .. } = *block;
         let head = BlockHead {

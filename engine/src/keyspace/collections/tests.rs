@@ -45,10 +45,8 @@ fn change(keyspace: &mut Keyspace<'_>, what: u8, key: u8, number: usize) {
         (1, _) if number % 5 == 1 => keyspace.clear_and_keep(),
         (1, _) => keyspace.put(key, b"string", None),
         (2, _) => _ = keyspace.remove(key),
-        (3, _) => {
-            let taken = keyspace.take_collection(key, number % 2 == 1).unwrap();
-            keyspace.put_collection(other, taken, None);
-        }
+        (3, _) if number % 2 == 1 => keyspace.copy(key, keyspace.database(), other),
+        (3, _) => keyspace.rename(key, keyspace.database(), other),
         (4..20, _) => _ = keyspace.set_expires(key, (number % 2 == 1).then_some(UnixMillis(9))),
         (20..80, Some(kind)) => keyspace.alter(key, kind, |editor| cut(editor, number)).unwrap(),
         (_, Some(kind)) => keyspace.alter(key, kind, |editor| add(editor, number)).unwrap(),
@@ -77,9 +75,7 @@ proptest! {
             let mut keyspace = Keyspace::new(&mut leader, hasher, now, version, Some(&mut changes));
             change(&mut keyspace, what, key % keys, number);
             tell(&mut follower, &changes.records);
-            for (_, span) in changes.spans.into_iter().filter(|(hash, _)| *hash < cursor.below) {
-                tell(&mut aside, &changes.records[span]);
-            }
+            tell(&mut aside, &changes.behind(&leader, &hasher, cursor));
             let mut piece = Vec::new();
             let next = leader.write_piece(&hasher, cursor, 100, &mut piece);
             tell(&mut aside, &piece);

@@ -59,8 +59,9 @@ const FILL: &str = "
 const COMMANDS: &str = "set V #|set K # px _|set V # keepttl|getdel V|getex V px #|incr V|\
     append V #|append V #|setrange V # #|setrange V 390 ############|setbit V # 1|mset K # K #|\
     bitfield V incrby u8 # 3|bitop not V {k}v2|get K|del K|unlink K K|pexpire K _|pexpire K 9#|\
-    persist K|rename K K|rename L L|rename X X|rename H K|renamenx K K|copy K K replace|\
-    move K 1|copy K K db 1|select 1|select 0|hset H # # # #|hdel H # #|hincrby H # 1|\
+    persist K|rename K K|rename L L|rename X X|rename H K|\
+    rename V K|renamenx K K|copy K K replace|move K 1|copy K K db 1|select 1|select 0|\
+    hset H # # # #|hdel H # #|hincrby H # 1|\
     rpush L # #|lpush L #|lpop L _|rpop L _|lpop L 999|ltrim L _ -2|lset L _ #|lrem L 0 #|\
     linsert L before # #|lmove L L left right|sadd S # #|srem S # #|spop S _|spop S 999|\
     smove S S #|sunionstore S S S|sinterstore K S S|zadd Z # #|zrem Z #|zincrby Z # #|\
@@ -148,9 +149,7 @@ impl Group {
             self.version = version;
         }
         receive(&mut self.follower, &changes.records);
-        for (_, span) in changes.spans.into_iter().filter(|(hash, _)| *hash < self.cursor.below) {
-            receive(&mut self.snapshot, &changes.records[span]);
-        }
+        receive(&mut self.snapshot, &changes.behind(&self.leader, &HASHER, self.cursor));
         (String::from_utf8_lossy(&reply).into_owned(), is_dirty)
     }
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use piccolo_gossip::State;
 use piccolo_ring::group::is_placeholder;
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::{COLLECTIONS, DATABASES, SCRIPT_TEXTS};
+use piccolo_schema::features::{COLLECTIONS, DATABASES, RENAMES, SCRIPT_TEXTS};
 use piccolo_schema::ids::NodeId;
 
 use crate::support::Bonds;
@@ -117,6 +117,11 @@ impl Members {
     #[inline]
     pub(crate) fn have_collections(&self) -> bool {
         self.features & COLLECTIONS != 0 || self.peers.is_empty()
+    }
+
+    /// Whether all read the record of a rename.
+    pub(crate) fn have_renames(&self) -> bool {
+        self.features & RENAMES != 0 || self.peers.is_empty()
     }
 
     /// Whether the entries of another node take more memory than they may.

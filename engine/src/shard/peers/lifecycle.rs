@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_ring::group::Lane;
+use piccolo_schema::features::RENAMES;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
 use piccolo_schema::link::Item;
@@ -35,6 +36,7 @@ impl Peers {
         for key in gone.iter().flat_map(|peer| [peer.ordinary.stream, peer.bulk.stream]).flatten() {
             self.hang_up(context, key);
         }
+        self.without_renames.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
         for view in views {
             if !self.contains(view.id) {
                 self.nodes.push(Peer::new(view.id, view.address));
@@ -111,6 +113,9 @@ impl Peers {
         if let Speaker::Answering(node, lane) = link.speaker() {
             if let Some(end) = self.end(node, lane) {
                 end.open = true;
+            }
+            if matches!(item, Item::Welcome(welcome) if welcome.features & RENAMES == 0) {
+                self.without_renames.insert(node);
             }
             self.news.push_back(LinkNews::Opened(node, lane));
         }

@@ -13,7 +13,7 @@ pub(crate) mod silence;
 pub(crate) mod strangers;
 mod traffic;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
@@ -38,6 +38,8 @@ const CROWDED_BYTES: usize = 32 << 10;
 #[derive(Debug)]
 pub(crate) struct Peers {
     nodes: Vec<Peer>,
+    /// Those of them that have opened a link without the feature bit for renames.
+    pub(crate) without_renames: BTreeSet<NodeId>,
     links: Streams<Link>,
     pub(crate) handshake: Handshake,
     strangers: Strangers,
@@ -64,6 +66,7 @@ impl Peers {
     pub(crate) fn new() -> Self {
         Self {
             nodes: Vec::new(),
+            without_renames: BTreeSet::new(),
             links: Streams::new(Party::Peer),
             handshake: Handshake::default(),
             strangers: Strangers::default(),

@@ -92,11 +92,11 @@ impl ChangeFeed {
             match delta {
                 Delta::Records(records) => disk.journal.change(slot, version, records),
                 // What a replica gives up stays in the log, as on the shelf.
-                Delta::Whole(..) if version == Version::ZERO || disk.journal.has_lapsed(slot) => {
+                Delta::Whole(..) if version == Version::ZERO => {
                     disk.journal.restart_replacement(slot);
                 }
                 Delta::Whole(era, table) => {
-                    disk.journal.replace(&SlotState {
+                    disk.journal.change_whole(&SlotState {
                         slot,
                         stand: Stand { era, last: version },
                         table,
@@ -105,6 +105,23 @@ impl ChangeFeed {
             }
             disk.look_at_backlog();
         }
+        self.tell(change, seat);
+    }
+
+    /// As [`Self::publish`], for records with a rename.
+    #[cold]
+    pub(super) fn publish_rename(&mut self, slot: Slot, stand: Stand, records: &[u8], seat: &Seat) {
+        if let Some(disk) = &mut self.disk {
+            disk.journal
+                .change_with_rename(&SlotState { slot, stand, table: &seat.table }, records);
+            disk.look_at_backlog();
+        }
+        self.tell(&SlotChange { slot, version: stand.last, delta: Delta::Records(records) }, seat);
+    }
+
+    #[expect(clippy::inline_always, reason = "a call would cost every logged write")]
+    #[inline(always)]
+    fn tell(&mut self, change: &SlotChange<'_>, seat: &Seat) {
         if let Some(history) = &mut self.history {
             let records = match change.delta {
                 Delta::Records(records) => Some(records),

@@ -11,6 +11,7 @@ use super::acknowledgement::awaited;
 use super::change_feed::{Delta, SlotChange};
 use super::seat::Seat;
 use crate::command::script::Scripts;
+use crate::disk::stand::Stand;
 use crate::keyspace::Keyspace;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
@@ -71,6 +72,9 @@ impl Slots {
     fn publish_recorded(&mut self, place: usize, version: Version) {
         let (slot, seat) = (self.slot_at(place), &self.seats[place]);
         let changes = &self.scratch.changes;
+        if changes.has_rename {
+            return self.feed.publish_rename(slot, stand(seat, version), &changes.records, seat);
+        }
         let delta = if changes.too_long { whole(seat) } else { Delta::Records(&changes.records) };
         self.feed.publish(&SlotChange { slot, version, delta }, seat);
     }
@@ -81,6 +85,8 @@ impl Slots {
         if changes.too_long {
             self.with_group(around, place, |group, _, out| group.append_unsent(out));
             self.marks.wishes.insert(self.slot_at(place));
+        } else if changes.has_rename {
+            self.spread_rename(around, place, &changes.records);
         } else {
             // Long ones go as they are, others share memory.
             let mut long = Records::new();
@@ -111,15 +117,18 @@ impl Slots {
         if let Some(history) = &mut self.feed.history {
             history.take_values(slot, &seat.table);
         }
-        seat.table.change(&mut context.counters.tally, slot, |table| {
+        let has_rename = seat.table.change(&mut context.counters.tally, slot, |table| {
             apply(table, context.hasher, records, &mut self.graves)
         })?;
         seat.tell_group_its_size();
         if let Some(disk) = &mut self.feed.disk {
             disk.follow(slot, &seat.table, records);
         }
-        let delta = Delta::Records(records);
-        self.feed.publish(&SlotChange { slot, version, delta }, seat);
+        if has_rename {
+            self.feed.publish_rename(slot, stand(seat, version), records, seat);
+        } else {
+            self.feed.publish(&SlotChange { slot, version, delta: Delta::Records(records) }, seat);
+        }
         Ok(())
     }
 
@@ -139,7 +148,15 @@ impl Slots {
 }
 
 fn whole(seat: &Seat) -> Delta<'_> {
-    Delta::Whole(seat.group.as_ref().map_or(Era(0), |group| group.era()), &seat.table)
+    Delta::Whole(era(seat), &seat.table)
+}
+
+fn stand(seat: &Seat, last: Version) -> Stand {
+    Stand { era: era(seat), last }
+}
+
+fn era(seat: &Seat) -> Era {
+    seat.group.as_ref().map_or(Era(0), |group| group.era())
 }
 
 /// The records of a change that lie behind a snapshot's cursor.

@@ -228,13 +228,13 @@ mod tests {
     fn short_commands_that_make_long_changes_wait_for_the_disk_in_the_midst_of_a_turn() {
         let mut shard = shard(SyncPolicy::EverySecond);
         let client = connect(&mut shard);
-        let renames = "RENAME {k}a {k}b\nRENAME {k}b {k}a\n".repeat(20);
-        let mut said = say(&mut shard, client, &format!("SETRANGE {{k}}a 600000 x\n{renames}"));
+        let copies = "COPY {k}a {k}b REPLACE\n".repeat(40);
+        let mut said = say(&mut shard, client, &format!("SETRANGE {{k}}a 600000 x\n{copies}"));
         for _ in 0..20 {
             assert!(sync_all(&mut shard, None) <= 2);
             said += &say(&mut shard, client, "");
         }
-        assert_eq!(said, format!(":600001\r\n{}", "+OK\r\n".repeat(40)));
+        assert_eq!(said, format!(":600001\r\n{}", ":1\r\n".repeat(40)));
     }
 
     #[test]

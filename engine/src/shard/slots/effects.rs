@@ -102,6 +102,11 @@ impl Slots {
         let slot = self.slot_at(place);
         match effect {
             Effect::Send { to, lane, message } => {
+                if !around.peers.without_renames.is_empty()
+                    && self.withholds_rename(around, to, &message)
+                {
+                    return Ok(());
+                }
                 if matches!(message.body, Body::Vote { .. }) {
                     self.marks.events.push((slot, Event::Voted));
                 }

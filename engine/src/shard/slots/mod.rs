@@ -19,6 +19,7 @@ pub(crate) mod marks;
 mod owners;
 pub(crate) mod plain;
 mod prefetch;
+mod renames;
 mod replicas;
 pub(crate) mod routes;
 mod routing;

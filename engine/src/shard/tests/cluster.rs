@@ -9,6 +9,8 @@ use piccolo_ring::group::{ANY_RING, Effect, Group, Lane, Step, Support};
 use piccolo_schema::features::SPOKEN;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::limits::PROTOCOL;
+use piccolo_schema::link::{Welcome, write_welcome};
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Now;
 
@@ -193,6 +195,15 @@ impl Cluster {
         let wire = self.wires.iter_mut().find(|wire| wire.pipe == pipe).unwrap();
         let (receiver, packet) = (wire.receiver, wire.packets.pop_front());
         self.receive(receiver, &packet.expect("a packet is in flight"));
+    }
+
+    /// Resumes a pipe that was paused from the start, with a welcome that names these features.
+    pub(super) fn resume_with_features(&mut self, pipe: Pipe, features: u64) {
+        let wire = self.wires.iter_mut().find(|wire| wire.pipe == pipe).unwrap();
+        let welcome = Welcome { from: pipe.server, protocol: PROTOCOL.1, features };
+        wire.packets[0].clear();
+        write_welcome(&welcome, &mut wire.packets[0]);
+        self.resume(pipe);
     }
 
     /// Delivers the oldest packet of a paused pipe, and runs.

@@ -7,5 +7,6 @@ mod memory;
 mod node;
 mod ordering;
 mod overdue;
+mod rename;
 mod wal;
 mod watch;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use piccolo_gossip::Roster;
 use piccolo_ring::group::ANY_RING;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, Era, NodeId, Slot, Term, Version};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Changes, Config, SlotMessage};
@@ -13,10 +14,10 @@ use piccolo_schema::time::Now;
 use crate::disk::message::DiskTrouble;
 use crate::disk::replay::Replay;
 use crate::disk::simulated::Disk;
-use crate::disk::{Block, DiskSettings, Opening, SyncPolicy, Writer};
+use crate::disk::{Block, Directory, DiskSettings, Opening, SyncPolicy, Writer};
 use crate::shard::testing::{alone, connect, say};
 use crate::shard::{Control, Shard};
-use crate::store::record::Record;
+use crate::store::record::{Patch, Record, Rename};
 use crate::store::{Entry, KeyHasher};
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -110,6 +111,39 @@ impl Follower {
         let kind = ChangeKind::Data(self.records(keys, value_bytes).into());
         let changes = Changes::from_iter([Change { version: self.last, kind }]);
         self.hear(Body::Append { prev, committed: prev, changes });
+    }
+
+    fn apply(&mut self, record: &Record<'_>) {
+        let (prev, mut records) = (self.last, Vec::new());
+        record.write(&mut records);
+        self.last = prev.next();
+        let kind = ChangeKind::Data(records.into());
+        let changes = Changes::from_iter([Change { version: self.last, kind }]);
+        self.hear(Body::Append { prev, committed: prev, changes });
+    }
+
+    /// Gives the key of this number a new name. The next change needs the value there.
+    fn rename(&mut self, number: usize) {
+        let [key, target] = ["", "new"].map(|name| format!("{{k}}{name}{number}").into_bytes());
+        let (key, target, version) = (&key, &target, self.last.next());
+        let (database, expires) = (Database::FIRST, None);
+        self.apply(&Record::Rename(Rename { key, database, target, expires, version }));
+        let version = self.last.next();
+        self.apply(&Record::Patch(Patch { key: target, offset: 1, bytes: b"!", expires, version }));
+    }
+
+    fn is_in_image(&self) -> bool {
+        self.shard.slots.feed.disk.as_ref().unwrap().journal.image_cursor(slot()).is_some()
+    }
+
+    /// The format that each copy of the file `node` names.
+    fn formats(&mut self) -> [u8; 2] {
+        ["node", "node.copy"].map(|name| {
+            let mut format = [0];
+            self.disk.open(name).unwrap();
+            self.disk.read(name, b"PICONODE".len() as u64, &mut format).unwrap();
+            format[0]
+        })
     }
 
     /// The journal's part of some turns, and the disk's part of a tick.
@@ -317,4 +351,45 @@ fn a_new_leader_takes_writes_during_the_image_for_two_seconds_and_then_they_wait
     assert_eq!(said, "+OK\r\n");
     follower.settle();
     assert_eq!((follower.images(), follower.on_disk()), (1, follower.in_memory()));
+}
+
+#[test]
+fn the_format_rises_with_the_first_rename_which_logs_no_value() {
+    let mut follower = Follower::new(SyncPolicy::EverySecond);
+    follower.install(KEYS);
+    follower.settle();
+    let (before, logged) = (follower.formats(), follower.writer.report.change_bytes);
+    follower.rename(5);
+    follower.settle();
+    assert_eq!((before, follower.formats()), ([3; 2], [4; 2]));
+    assert!(follower.writer.report.change_bytes - logged < 200);
+    assert_eq!((follower.images(), follower.on_disk()), (1, follower.in_memory()));
+}
+
+#[test]
+fn renames_across_the_cursor_of_an_image_neither_restart_it_nor_lose_a_value() {
+    for is_rewrite in [false, true] {
+        let mut follower = Follower::new(SyncPolicy::EverySecond);
+        follower.install(KEYS);
+        if is_rewrite {
+            follower.settle();
+            follower.data_bytes = Some(0);
+        }
+        while !follower.is_in_image() {
+            follower.tick();
+        }
+        follower.data_bytes = None;
+        let mut renames = 0;
+        while follower.is_in_image() {
+            follower.rename(renames);
+            follower.rename(renames + 1);
+            renames += 2;
+            follower.tick();
+        }
+        follower.settle();
+        assert!(renames > 20, "{renames}");
+        let has_old_segments = follower.disk.open("0000000000000001.segment").is_ok();
+        assert_eq!((has_old_segments, follower.images()), (!is_rewrite, 1 + u64::from(is_rewrite)));
+        assert_eq!(follower.on_disk(), follower.in_memory());
+    }
 }

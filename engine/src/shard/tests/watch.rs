@@ -47,6 +47,7 @@ fn an_absent_key_that_was_created_and_deleted_aborts() {
         "SET k 1 PX 20; SLEEP; GET k",
         "SET k 1; RENAME k {k}j",
         "SADD {k}j 1; RENAME {k}j k; RENAME k {k}j",
+        "SETRANGE {k}j 300000 x; RENAME {k}j k; RENAME k {k}j",
         "SET k 1; FLUSHDB",
         "MULTI; SET k 1; DEL k; EXEC",
         "EVAL \"redis.call('SET', KEYS[1], 1) redis.call('DEL', KEYS[1])\" 1 k",

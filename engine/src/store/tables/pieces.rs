@@ -129,13 +129,17 @@ impl Piece<'_> {
     }
 }
 
-fn alter<'a>(entry: Entry<'a>, collection: Collection<'_>, operations: &'a [u8]) -> Record<'a> {
+pub(super) fn alter<'a>(
+    entry: Entry<'a>,
+    collection: Collection<'_>,
+    operations: &'a [u8],
+) -> Record<'a> {
     let Entry { key, expires, version, .. } = entry;
     Record::Alter(Alter { key, kind: collection.kind(), operations, expires, version })
 }
 
 #[inline]
-fn collection_of<'a>(
+pub(super) fn collection_of<'a>(
     table: &'a SlotTable,
     hasher: &KeyHasher,
     entry: Entry<'_>,

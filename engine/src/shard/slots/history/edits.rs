@@ -6,18 +6,21 @@ use std::collections::BTreeSet;
 use piccolo_schema::database::Database;
 use piccolo_schema::watch::{Edit, EditKind, Stored, TOLD_VALUE_BYTES_MAX};
 
-use crate::store::{KeyHasher, Tables, record};
+use crate::store::record::{self, Record};
+use crate::store::{KeyHasher, Tables};
 
 /// The keys of `records`, each still untold, unless they take more than `room` bytes.
 pub(super) fn named(mut records: &[u8], mut room: usize) -> Option<Vec<Edit>> {
     let (mut edits, mut seen) = (Vec::with_capacity(1), BTreeSet::new());
     while let Some((database, record)) = record::take_next(&mut records).ok()? {
-        let (key, is_alone) = (record.key(), edits.is_empty() && records.is_empty());
-        if is_alone || seen.insert((database, key)) {
-            let kind = if key.is_some() { EditKind::Untold } else { EditKind::Clear };
-            let edit = Edit { database, key: key.unwrap_or_default().to_vec(), kind };
-            room = room.checked_sub(edit.bytes())?;
-            edits.push(edit);
+        let is_alone = edits.is_empty() && records.is_empty();
+        for (database, key) in keys_of(database, &record) {
+            if is_alone || seen.insert((database, key)) {
+                let kind = if key.is_some() { EditKind::Untold } else { EditKind::Clear };
+                let edit = Edit { database, key: key.unwrap_or_default().to_vec(), kind };
+                room = room.checked_sub(edit.bytes())?;
+                edits.push(edit);
+            }
         }
     }
     edits.shrink_to_fit();
@@ -41,10 +44,22 @@ pub(super) fn fill(edits: &mut Vec<Edit>, tables: &Tables, hasher: KeyHasher, ro
 /// Only the databases of `records`: watchers of others have missed nothing.
 pub(super) fn unnamed(mut records: &[u8]) -> Option<Vec<Edit>> {
     let mut databases = BTreeSet::new();
-    while let Some((database, _)) = record::take_next(&mut records).ok()? {
-        databases.insert(database);
+    while let Some((database, record)) = record::take_next(&mut records).ok()? {
+        databases.extend(keys_of(database, &record).map(|(database, _)| database));
     }
     Some(untold(databases))
+}
+
+/// The keys that a record changes; `None` for all of a database.
+fn keys_of<'a>(
+    database: Database,
+    record: &Record<'a>,
+) -> impl Iterator<Item = (Database, Option<&'a [u8]>)> {
+    let target = match record {
+        Record::Rename(rename) => Some((rename.database, Some(rename.target))),
+        _ => None,
+    };
+    std::iter::once((database, record.key())).chain(target)
 }
 
 fn untold(databases: BTreeSet<Database>) -> Vec<Edit> {

@@ -1,0 +1,30 @@
+//! A change with renames on its way into the log. If an image of its slot is in progress, a value
+//! may have crossed the cursor. Only this node knows its cursor, so the leader cannot allow for it.
+
+use super::Journal;
+use crate::disk::item::LogItem;
+use crate::disk::stand::SlotState;
+
+impl Journal {
+    /// As [`Self::change`], for records with a rename. `state` is what they have left.
+    #[cold]
+    pub(crate) fn change_with_rename(&mut self, state: &SlotState<'_>, records: &[u8]) {
+        let SlotState { slot, stand, table } = *state;
+        let Some(cursor) = self.image_cursor(slot) else {
+            self.open.has_rename |= !self.has_lapsed(slot);
+            return self.change(slot, stand.last, records);
+        };
+        let Some(behind) = table.records_behind(&self.hasher, records, cursor) else {
+            return self.change_whole(state);
+        };
+        self.open.has_rename = true;
+        if self.has_lapsed(slot) {
+            return self.add_to_replacement(slot, cursor.below, &behind);
+        }
+        // A reader applies the change if it has the slot from older segments, and else the piece.
+        // Even an empty piece is needed: it says that the image goes on.
+        LogItem::Change { version: stand.last, records }.write(slot, &mut self.open.bytes);
+        LogItem::Piece { cursor: cursor.below, records: &behind }.write(slot, &mut self.open.bytes);
+        self.note(slot, stand.last, records.len() + behind.len());
+    }
+}

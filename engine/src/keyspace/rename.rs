@@ -1,0 +1,75 @@
+//! A value moves or is copied to another key of its slot.
+
+use piccolo_schema::database::Database;
+
+use super::{Key, Keyspace};
+use crate::store::HELD_BYTES_MIN;
+use crate::store::collection::Collection;
+use crate::store::record::{Record, Rename};
+
+impl Keyspace<'_> {
+    /// Moves the live entry under `from` to a different key, in place of whatever that holds. The
+    /// cost does not depend on the size of a large value, unless [renames are
+    /// avoided](super::Changes::avoids_renames).
+    pub fn rename(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
+        let Some(entry) = self.look(from) else { return };
+        let (expires, is_long) = (entry.expires, entry.value.len() >= HELD_BYTES_MIN);
+        let is_large = self.peek(from).is_ok_and(|found| found.is_some_and(Collection::is_large));
+        if !(is_long || is_large) || self.changes.as_ref().is_some_and(|it| it.avoids_renames) {
+            return self.carry(from, database, to, false);
+        }
+        // One record stands for all steps.
+        let mut changes = self.changes.take();
+        if is_long {
+            self.move_string(from, database, to);
+        } else {
+            self.carry(from, database, to, false);
+        }
+        if let Some(changes) = &mut changes {
+            let version = self.version;
+            let rename = Rename { key: from.bytes, database, target: to.bytes, expires, version };
+            changes.push(self.database(), from.hash, &Record::Rename(rename));
+            changes.has_rename = !changes.too_long;
+        }
+        self.changes = changes;
+    }
+
+    /// Copies the live entry under `from` to a different key, in place of whatever that holds.
+    pub fn copy(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
+        self.carry(from, database, to, true);
+    }
+
+    /// Writes the target anew, so that its records hold the whole value.
+    fn carry(&mut self, from: Key<'_>, database: Database, to: Key<'_>, stays: bool) {
+        let own = self.database();
+        let Some(entry) = self.look(from) else { return };
+        // Copied: writing the one key may move the other's entry.
+        let (value, meta, expires) = (entry.value.to_vec(), entry.meta.to_vec(), entry.expires);
+        let collection = self.take_collection(from, stays);
+        if !stays {
+            self.remove(from);
+        }
+        self.select(database);
+        match collection {
+            Some(collection) => self.put_collection(to, collection, expires),
+            None => self.put_meta(to, &value, &meta, expires),
+        }
+        self.select(own);
+    }
+
+    fn move_string(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
+        let (own, table) = (self.database(), &self.tables.open);
+        let expires = table.get(from.hash, from.bytes).and_then(|entry| entry.expires);
+        let Some(string) = table.share_string(from.hash, from.bytes) else { return };
+        self.remove_stored(from);
+        self.select(database);
+        self.save(to);
+        self.tables.open.put_string(to.hash, to.bytes, string, expires, self.version);
+        // As for any long value that is written: the next eviction must not take it first.
+        self.count_use(to);
+        self.select(own);
+    }
+}
+
+#[cfg(test)]
+mod tests;
