@@ -8,6 +8,11 @@ use crate::timeline::Timeline;
 /// large.
 const NEIGHBOURS: usize = 60;
 
+/// Renames a key and renames it back, then calls a command. That changes no history, and a snapshot
+/// or an image whose cursor is between the two keys is crossed in both directions.
+const AFTER_RENAMES: &str = "EVAL redis.pcall('rename',KEYS[1],KEYS[2])\
+    redis.pcall('rename',KEYS[2],KEYS[1])return(redis.call(unpack(ARGV))) 2";
+
 /// Linearizability is local, so that one element can be judged as if it were a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Form {
@@ -60,7 +65,7 @@ impl Form {
     /// The command for a call in the history of this number.
     pub(super) fn encode(self, number: usize, action: Action) -> Vec<u8> {
         let key = self.key(number);
-        line(&match (self, action) {
+        let command = match (self, action) {
             (Self::String, Action::Get) => format!("GET {key}"),
             (Self::String, Action::Set(value, None)) => format!("SET {key} {value}"),
             (Self::String, Action::Set(value, Some(lasts))) => {
@@ -89,7 +94,11 @@ impl Form {
             (Self::Queue, Action::Set(value, None)) => format!("RPUSH {key} {value}"),
             (Self::Queue, Action::Delete) => format!("LPOP {key}"),
             _ => unreachable!("{action:?} is not drawn for a {self:?}"),
-        })
+        };
+        if self != Self::String && action == Action::Delete {
+            return line(&format!("{AFTER_RENAMES} {key} {{{key}}}renamed {command}"));
+        }
+        line(&command)
     }
 
     /// A reply as that to the same call on a string; `None` if no such reply may come.
