@@ -306,3 +306,30 @@ fn a_directory_of_the_third_format_opens_whole() {
     assert_eq!(say(&mut client, "HGET values empty"), Reply::bulk(b""));
     assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(10));
 }
+
+/// Its lists were renamed across the cursor of its only image, and the other values behind that. It
+/// never changes.
+#[test]
+#[ignore = "needs tar"]
+fn a_directory_of_the_fourth_format_opens_whole() {
+    let mut node = node_on(&unpacked("format-4").join("data"), "everysec");
+    let mut client = start(&mut node);
+    for number in 0..8 {
+        let list = vec![Reply::bulk(number.to_string().repeat(500).as_bytes()); 400];
+        assert!(say(&mut client, &format!("LRANGE {{r}}list{number} 0 -1")) == Reply::Array(list));
+    }
+    for (command, number) in [
+        ("DBSIZE", 10),
+        ("ZCARD {r}scores", 1000),
+        ("ZRANK {r}scores m777", 777),
+        ("PEXPIRETIME {r}scores", 32_503_680_000_000),
+        ("STRLEN {r}long", 300_002),
+    ] {
+        assert_eq!(say(&mut client, command), Reply::Integer(number), "{command}");
+    }
+    for (database, command) in [("1", "HLEN moved"), ("16", "XLEN jobs")] {
+        assert_eq!(client.call(&["SELECT", database]), Reply::ok());
+        assert_eq!(say(&mut client, command), Reply::Integer(1000), "{command}");
+        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(1));
+    }
+}
