@@ -28,8 +28,6 @@ pub struct Checkers {
     /// Two nodes may serve a slot at once, in two eras: its only copy was cut off, and it was begun
     /// anew.
     pub split: bool,
-    /// Two nodes may be elected in one term: two lives of a node without its data have each voted.
-    pub votes_twice: bool,
     /// Commands may take longer than usual: there was a cut or a pause.
     pub slow: bool,
     /// Writes that must be on two hosts when they are acknowledged.
@@ -57,7 +55,7 @@ impl Checkers {
             leaders.push((era, term, leader));
         }
         assert!(
-            first == leader || self.votes_twice,
+            first == leader,
             "slot {slot} has two leaders in {era:?} {term:?}: {first} and {leader}"
         );
     }

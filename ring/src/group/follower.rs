@@ -62,10 +62,7 @@ impl Group {
         match change.kind {
             ChangeKind::Empty => {}
             ChangeKind::Data(records) => out.push(Effect::Apply(change.version, records)),
-            ChangeKind::Config(config) => {
-                self.advance_config(config, change.version);
-                self.is_successor_unverified = false;
-            }
+            ChangeKind::Config(config) => self.advance_config(config, change.version),
         }
     }
 
@@ -113,7 +110,7 @@ impl Group {
             self.committed = committed.min(last);
             self.config_at = last;
             self.config = config;
-            (self.reservation, self.is_successor_unverified) = (Reservation::Replicated, false);
+            self.reservation = Reservation::Replicated;
             (self.void, self.never_held) = (false, false);
             self.follower_backlog = None;
             out.push(Effect::InstallAside);

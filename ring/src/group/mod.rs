@@ -100,8 +100,6 @@ pub struct Group {
     /// No replica on this node has ever held the slot: this one may vote while it is empty.
     never_held: bool,
     reservation: Reservation,
-    /// This replica passed a vote on that another replica may have passed to an earlier process.
-    is_successor_unverified: bool,
     safeguards: Safeguards,
 }
 
@@ -159,7 +157,6 @@ impl Group {
             follower_backlog: None,
             never_held: false,
             reservation: Reservation::Replicated,
-            is_successor_unverified: false,
             safeguards: Safeguards::default(),
         }
     }
@@ -343,7 +340,7 @@ impl Group {
         self.config = Config { version, voters: vec![self.me], learners: Vec::new() };
         self.config_at = Version::ZERO;
         self.void = false;
-        (self.reservation, self.is_successor_unverified) = (Reservation::Replicated, false);
+        self.reservation = Reservation::Replicated;
         self.abandon_unreplicated(out);
         self.reign(NodeId::NONE, out);
     }

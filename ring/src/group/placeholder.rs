@@ -8,6 +8,8 @@
 //! data or can win no election: a majority of the old voters holds the replacement before anybody
 //! passes the vote on, and the placeholder acknowledges no later change.
 
+use std::ops::Range;
+
 use piccolo_schema::ids::{Era, NodeId, Term, Version};
 use piccolo_schema::slot_message::{Body, Config, SlotMessage};
 
@@ -16,6 +18,9 @@ use super::{Effect, Group, Lane, Role};
 
 /// The upper half of every placeholder. Node ids are random, so no node has it.
 const PREFIX: u128 = u128::MAX << 64;
+
+/// How many terms [`Group::skip_terms`] skips. Millions are left for elections.
+const SKIPPED_TERMS: Range<u32> = 256..4096;
 
 /// The id that stands in a config for the successor of `node`.
 pub const fn placeholder_for(node: NodeId) -> NodeId {
@@ -101,28 +106,20 @@ impl Group {
         true
     }
 
-    /// Notes that the vote was passed to a process that may not be the direct successor. The other
-    /// replica may have committed writes with an earlier process, in terms that this replica
-    /// cannot know: see [`Self::needs_new_era`].
-    pub fn mark_successor_unverified(&mut self) {
-        self.is_successor_unverified = true;
-    }
-
-    /// Whether the caller must call [`Self::begin_new_era`], to fence what the other replica
-    /// may have committed with an earlier successor. The commit with the present successor comes
-    /// first: after it the other replica can win no election, so only one of the two goes on.
-    #[inline]
-    pub fn needs_new_era(&self) -> bool {
-        self.is_successor_unverified && self.serves() && self.config_committed()
-    }
-
-    /// As [`Self::revive`], but the voter that follows keeps its vote, and is sent the slot again.
-    pub fn begin_new_era(&mut self, heard: (Era, Term), out: &mut Vec<Effect>) {
-        let follower = self.config.voters.iter().copied().find(|voter| self.is_synced(*voter));
-        self.revive(heard, out);
-        if let Some(follower) = follower {
-            self.change_config(vec![self.me, follower], Vec::new(), out);
+    /// Skips a number of terms that `successor` determines; a leader steps down. The other replica
+    /// may have used the next few terms with an earlier life of that node.
+    pub fn skip_terms(&mut self, successor: NodeId, out: &mut Vec<Effect>) {
+        if self.is_leader() {
+            out.push(Effect::Deposed);
         }
+        let skipped = SKIPPED_TERMS.start + successor.0 as u32 % SKIPPED_TERMS.len() as u32;
+        self.follow(Term(self.term.0 + skipped), NodeId::NONE, out);
+    }
+
+    /// Whether a leader whose latest config is `config` lacks a config that this replica knows to
+    /// be committed. That is so only if two lives of a node have taken one placeholder's vote.
+    pub fn has_diverged_from(&self, config: &Config) -> bool {
+        self.config_committed() && config.version <= self.config.version && *config != self.config
     }
 
     /// Replicates the latest config, in which one voter has another id now.

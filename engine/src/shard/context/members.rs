@@ -129,6 +129,11 @@ impl Members {
         self.full.get(&node).is_some_and(|percent| *percent > 100)
     }
 
+    /// Whether a node is dead or gone, or its link has been down for a while: more than slow.
+    pub(crate) fn is_down(&self, node: NodeId) -> bool {
+        self.unlinked.contains(&node) || !self.node(node).is_some_and(|it| it.state.is_live())
+    }
+
     /// Whether a member is moving everything away.
     pub(crate) fn is_leaving(&self, node: NodeId) -> bool {
         self.nodes.iter().any(|view| view.id == node && view.state == State::Leaving)

@@ -83,7 +83,7 @@ impl Losses {
         self.note(context.now.moment);
     }
 
-    /// Notes a slot that others began anew while this node led it, and the keys that go with it.
+    /// Notes a slot that others have taken over without this node's writes, and the keys that go with it.
     pub(super) fn overtaken(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.overtaken.add(slot, keys);
         self.note(now);
@@ -154,7 +154,7 @@ fn not_verified(shard: u16, unverified: &Toll) -> Option<String> {
     Some(format!(
         "DATA LOST (possibly): shard {shard}: {slots} {go} on with this node's replica: one other \
          replica is unreachable, and one has restarted without its data. Writes are missing only \
-         if that node started more than once while this node was cut off; --data-dir rules that out"
+         if that node started more than once while this node was cut off"
     ))
 }
 

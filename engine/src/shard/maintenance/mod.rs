@@ -126,7 +126,7 @@ impl Maintenance {
                 // Who goes on once a majority is lost for good has asked, and holds as much.
                 Event::Overtaken { .. }
                     if self.vacancies.has_survivors(slot) || self.roll_calls.has(slot) => {}
-                Event::Overtaken { keys } => {
+                Event::Overtaken { keys } | Event::Overwritten { keys } => {
                     around.context.counters.slots_lost += u64::from(keys > 0);
                     self.losses.overtaken(slot, keys, now);
                 }

@@ -211,18 +211,16 @@ impl Moves {
     fn is_blocked(&self, slots: &Slots, around: &Around, slot: Slot, step: Step) -> bool {
         match step {
             Step::Transfer(to) if self.queue.is_gift_of(slot, to) => true,
+            Step::Learn(node) if slots.awaits_succession(around, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 around.presence(node) == Presence::Away
                     || slots.is_too_new_for(&around.context, slot, node)
             }
             // The slot stops serving with this step. A follower that is only slow is waited for.
             Step::Reserve { informs: true, .. } => {
-                let members = &around.context.members;
-                slots.owners(&around.context, slot).iter().any(|owner| {
-                    *owner != around.context.me
-                        && !members.unlinked.contains(owner)
-                        && members.node(*owner).is_some_and(|it| it.state.is_live())
-                })
+                let Context { members, me, .. } = &around.context;
+                let owners = slots.owners(&around.context, slot);
+                owners.iter().any(|owner| owner != me && !members.is_down(*owner))
             }
             Step::Settled | Step::Wait | Step::Remove(_) | Step::Reserve { .. } => false,
         }

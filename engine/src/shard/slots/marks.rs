@@ -30,6 +30,8 @@ pub(crate) enum Event {
     Unreadable,
     /// Others began the slot anew while it led, and so many keys went with it.
     Overtaken { keys: usize },
-    /// It began a new era, since an unreachable replica may hold later writes.
+    /// It passed a vote on, though an unreachable replica may hold later writes.
     UnverifiedSuccessor,
+    /// A snapshot that lacks committed changes replaced it, with so many keys.
+    Overwritten { keys: usize },
 }

@@ -36,6 +36,7 @@ impl Slots {
         let opens = matches!(message.body, Body::Open { .. });
         let rests =
             opens && (self.rests(slot, around.context.now.moment) || self.shelf_outranks(&message));
+        let overwritten = self.keys_overwritten_by(place, &message).zip(self.seats[place].stand());
         self.with_group(around, place, |group, support, out| {
             // Whose snapshot it is counts all the same: it may be a new leader.
             group.receive(from, message, ring, support, out);
@@ -43,8 +44,10 @@ impl Slots {
                 group.refuse_snapshot(out);
             }
         });
-        if self.seats[place].group.as_ref().is_some_and(|group| group.needs_new_era()) {
-            self.fence_earlier_successors(around, place);
+        if let Some((keys, held)) = overwritten
+            && self.seats[place].stand() != Some(held)
+        {
+            self.marks.events.push((slot, Event::Overwritten { keys }));
         }
     }
 

@@ -66,8 +66,7 @@ impl Slots {
             && route.leader != around.context.me
         {
             // Another node has brought this slot back without us: what is here is void.
-            // A node that goes on without a majority of three voters counts the loss itself.
-            if group.is_leader() && group.config().voters.len() < 3 {
+            if group.is_leader() {
                 let keys = self.seats[place].table.len();
                 self.marks.events.push((slot, Event::Overtaken { keys }));
             }

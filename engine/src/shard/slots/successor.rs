@@ -2,15 +2,25 @@
 //! [reserved](piccolo_ring::group::placeholder_for) for it when it stopped.
 
 use piccolo_ring::group::{Effect, Group, is_placeholder, placeholder_for};
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, SlotMessage};
 
 use super::Slots;
 use super::marks::Event;
-use super::shelving::era_by_clock;
 use crate::disk::stand::Stand;
 use crate::shard::around::Around;
 use crate::shard::context::Context;
+
+/// Whether the other replica can have committed writes with an earlier life of the successor.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Succession {
+    /// No: it supports this leader, or the successor would find the writes on its disk.
+    Verified,
+    /// It may answer soon.
+    Undecided,
+    /// Perhaps: it is down, and the successor has started without its data.
+    Unverified,
+}
 
 impl Slots {
     /// The node for which the slot at `place` reserves a vote, if that node can be reached.
@@ -22,31 +32,57 @@ impl Slots {
     /// Passes the reserved vote of the slot at `place` on. Returns whether that was possible.
     pub(crate) fn pass_vote(&mut self, around: &mut Around, place: usize) -> bool {
         let Some(successor) = self.successor(around, place) else { return false };
-        // Without its data directory a process cannot know whether another one ran before it.
-        // Only the other replica could tell.
-        let is_unverified = around.context.members.roll.wiped.contains(&successor)
-            && self.seats[place].group.as_ref().is_some_and(|it| has_voter_away(around, it));
-        let mut is_passed = false;
+        let succession = self.succession(around, place, successor);
+        if succession == Succession::Undecided {
+            return false;
+        }
+        let (slot, mut is_passed) = (self.slot_at(place), false);
         self.with_group(around, place, |group, _, out| {
             is_passed = group.pass_vote_to(successor, out);
-            if is_passed && is_unverified {
-                group.mark_successor_unverified();
+            if is_passed && succession == Succession::Unverified {
+                group.skip_terms(successor, out);
             }
         });
         if is_passed {
-            self.marks.unsettled.insert(self.slot_at(place));
+            self.marks.unsettled.insert(slot);
+            if succession == Succession::Unverified {
+                self.marks.events.push((slot, Event::UnverifiedSuccessor));
+            }
         }
         is_passed
     }
 
-    /// Goes on in a new era, which outranks any that was begun with an earlier successor.
-    #[cold]
-    pub(super) fn fence_earlier_successors(&mut self, around: &mut Around, place: usize) {
-        let (slot, now) = (self.slot_at(place), around.context.now.wall);
-        let route = *self.routes.get(slot);
-        self.marks.events.push((slot, Event::UnverifiedSuccessor));
-        let heard = (era_by_clock(route.era, now), route.term);
-        self.with_group(around, place, |group, _, out| group.begin_new_era(heard, out));
+    /// Whether `node` is to get the reserved vote of a slot, but cannot get it yet.
+    pub(crate) fn awaits_succession(&self, around: &Around, slot: Slot, node: NodeId) -> bool {
+        let place = self.place(slot);
+        self.successor(around, place) == Some(node)
+            && self.succession(around, place, node) == Succession::Undecided
+    }
+
+    /// What is known of earlier lives of `successor` in the slot at `place`.
+    fn succession(&self, around: &Around, place: usize, successor: NodeId) -> Succession {
+        let Context { members, me, now, .. } = &around.context;
+        let Some(group) = &self.seats[place].group else { return Succession::Undecided };
+        let until = |voter, epoch| members.bonds.counts_until(voter, epoch);
+        let is_down =
+            |voter: &NodeId| voter != me && !is_placeholder(*voter) && members.is_down(*voter);
+        if !members.roll.wiped.contains(&successor) || group.leased_until(until) > now.moment {
+            Succession::Verified
+        } else if group.config().voters.iter().any(is_down) {
+            Succession::Unverified
+        } else {
+            Succession::Undecided
+        }
+    }
+
+    /// The number of keys that are lost if `message` ends a snapshot from a leader that lacks
+    /// changes which the replica at `place` knows to be committed.
+    #[inline]
+    pub(super) fn keys_overwritten_by(&self, place: usize, message: &SlotMessage) -> Option<usize> {
+        let Body::Close { config, .. } = &message.body else { return None };
+        let group = self.seats[place].group.as_ref()?;
+        let has_diverged = message.era == group.era() && group.has_diverged_from(config);
+        has_diverged.then(|| self.seats[place].table.len())
     }
 
     /// Creates the replica that takes in `message`, or returns the answer of a node without one.
@@ -104,12 +140,9 @@ fn is_another_lost_node(context: &Context, node: NodeId) -> bool {
 
 /// Whether a leader has a placeholder and an unreachable voter: only the successor can help.
 pub(crate) fn needs_successor(around: &Around, group: &Group) -> bool {
-    group.is_leader() && group.placeholder().is_some() && has_voter_away(around, group)
-}
-
-fn has_voter_away(around: &Around, group: &Group) -> bool {
+    let Some(placeholder) = group.placeholder().filter(|_| group.is_leader()) else { return false };
     let is_away = |voter: &NodeId| {
-        !is_placeholder(*voter) && *voter != around.context.me && !around.peers.reaches(*voter)
+        *voter != placeholder && *voter != around.context.me && !around.peers.reaches(*voter)
     };
     group.config().voters.iter().any(is_away)
 }
