@@ -42,6 +42,8 @@ struct Link {
     is_reachable: bool,
     /// The present fault, and since when there is one.
     fault: Option<(Fault, Moment)>,
+    /// The fault has lasted long enough to report it.
+    is_down: bool,
     /// The log has a warning, and no line yet that the link is back.
     is_logged: bool,
 }
@@ -50,14 +52,24 @@ struct Link {
 #[derive(Debug, Default)]
 pub(super) struct Links {
     peers: BTreeMap<NodeId, Link>,
-    /// Peers whose link has been down for long enough to report it.
+    /// Peers whose link has been down for long enough to report it, as many as a report holds.
     pub(super) no_tcp: ShortIds,
     pub(super) no_udp: ShortIds,
     /// A shard does not run, so it neither serves nor updates its links and counts.
     pub(super) is_stalled: bool,
 }
 
+impl Links {
+    fn is_down(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|link| link.is_down)
+    }
+}
+
 impl Link {
+    fn new(now: Moment) -> Self {
+        Self { known_since: now, is_reachable: true, fault: None, is_down: false, is_logged: false }
+    }
+
     fn lasting_fault(&self, now: Moment) -> Option<Fault> {
         self.fault.filter(|(_, since)| now.since(*since) >= REPORT_AFTER).map(|(fault, _)| fault)
     }
@@ -78,9 +90,7 @@ impl Node {
         let before = std::mem::take(&mut self.links.peers);
         let is_peer = |member: &&Member| self.members.peers.iter().any(|peer| peer.id == member.id);
         for member in self.gossip.members().filter(is_peer).filter(|_| !self.stopped) {
-            let fresh =
-                Link { known_since: now, is_reachable: true, fault: None, is_logged: false };
-            let mut link = before.get(&member.id).copied().unwrap_or(fresh);
+            let mut link = before.get(&member.id).copied().unwrap_or(Link::new(now));
             let (tcp, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
             self.heartbeats.set_unlinked(member.id, tcp);
             let answered_at = self.heartbeats.answered_at(member.id).unwrap_or(link.known_since);
@@ -92,6 +102,7 @@ impl Node {
             link.is_reachable = !tcp && !udp;
             let since = link.fault.map_or(now, |(_, since)| since);
             link.fault = (runs && !link.is_reachable).then_some((Fault { tcp, udp }, since));
+            link.is_down = link.lasting_fault(now).is_some();
             if let Some(fault) = link.lasting_fault(now).filter(|_| !link.is_logged) {
                 link.is_logged = true;
                 self.actions.push_back(NodeAction::Warn(link_is_down(member, fault)));
@@ -113,11 +124,7 @@ impl Node {
 
     /// Those of `peers` that run, and whose link has been down for a while in either direction.
     pub(super) fn unlinked(&self, peers: &[PeerView]) -> BTreeSet<NodeId> {
-        let is_down = |node: &NodeId| {
-            self.links.no_tcp.contains(*node)
-                || self.links.no_udp.contains(*node)
-                || self.reports_tcp_cut(*node)
-        };
+        let is_down = |node: &NodeId| self.links.is_down(*node) || self.reports_tcp_cut(*node);
         peers.iter().map(|peer| peer.id).filter(is_down).collect()
     }
 
@@ -139,8 +146,7 @@ impl Node {
 
     /// Names of the peers that run, and to which a link has been down for a while.
     pub(super) fn unlinked_names(&self) -> Vec<String> {
-        let Links { no_tcp, no_udp, .. } = &self.links;
-        let down = self.members().filter(|of| no_tcp.contains(of.id) || no_udp.contains(of.id));
+        let down = self.members().filter(|member| self.links.is_down(member.id));
         down.map(|member| member.name.clone()).collect()
     }
 }
