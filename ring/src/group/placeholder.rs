@@ -119,7 +119,10 @@ impl Group {
     /// Whether a leader whose latest config is `config` lacks a config that this replica knows to
     /// be committed. That is so only if two lives of a node have taken one placeholder's vote.
     pub fn has_diverged_from(&self, config: &Config) -> bool {
-        self.config_committed() && config.version <= self.config.version && *config != self.config
+        // A vote that only this replica has passed on changes the voters, and not the version.
+        let differs = *config != self.config && self.reservation != Reservation::Passed;
+        let is_other = config.version == self.config.version && differs;
+        self.config_committed() && (config.version < self.config.version || is_other)
     }
 
     /// Replicates the latest config, in which one voter has another id now.

@@ -91,6 +91,12 @@ impl Group {
         if let Some(&spare) = spare.filter(|node| has_spare && stands(**node)) {
             return Some(Step::Remove(spare));
         }
+        let behind = |node: &NodeId| self.is_behind(*node) && is(*node, Presence::Here);
+        // Beside a placeholder the lease needs the other voter, and a successor may need the lease.
+        let needed = |node: &NodeId| self.placeholder().is_some() && voters.contains(node);
+        if let Some(node) = self.others().filter(needed).find(behind) {
+            return Some(Step::Resync(node));
+        }
         let absent = |node: &&NodeId| !self.config.has(**node) && is(**node, Presence::Here);
         if let Some(&absent) = desired.iter().find(absent) {
             return Some(Step::Learn(absent));
@@ -98,7 +104,6 @@ impl Group {
         if let Some(&ready) = learners.iter().find(|node| self.is_synced(**node)) {
             return Some(Step::Promote(ready));
         }
-        let behind = |node: &NodeId| self.is_behind(*node) && is(*node, Presence::Here);
         if let Some(node) = self.others().find(behind) {
             return Some(Step::Resync(node));
         }

@@ -77,8 +77,10 @@ impl Durability {
             None => self.journal.has_room_for(table.bytes()),
             Some(DiskTrouble::Full) => {
                 let first = record::take_next(&mut records);
-                matches!(first, Ok(Some((_, Record::Delete(_) | Record::Clear))))
-                    && !self.journal.is_overfull()
+                matches!(
+                    first,
+                    Ok(Some((_, Record::Delete(_) | Record::Rename(_) | Record::Clear)))
+                ) && !self.journal.is_overfull()
             }
             Some(_) => false,
         }

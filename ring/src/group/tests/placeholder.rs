@@ -1,7 +1,7 @@
-//! A voter that was only cut off returns beside its own placeholder.
+//! Slots in which a placeholder has a vote.
 
 use super::world::{World, id};
-use crate::group::{Presence, Safeguards, placeholder_for};
+use crate::group::{ANY_RING, Presence, Safeguards, Step, placeholder_for};
 
 /// Lets node 0 lead the slot towards the `desired` nodes while the `cut` nodes get no message.
 fn converge(world: &mut World, desired: &[usize], cut: &[usize]) {
@@ -33,15 +33,47 @@ fn deliver_past(world: &mut World, cut: &[usize]) {
     }
 }
 
-/// Node 1 takes every commit to need it or the successor, and would be elected without the write.
-#[test]
-fn a_replaced_voter_that_returns_does_not_acknowledge_for_its_placeholder() {
+/// Node 0 leads, node 1 follows, and a placeholder has the vote of node 2.
+fn with_placeholder() -> World {
     let mut world = World::new(0);
     world.group(0).set_safeguards(Safeguards { needs_two_voters: true, reserves_votes: true });
     converge(&mut world, &[0, 1, 2], &[]);
     converge(&mut world, &[0, 1], &[2]);
     assert_eq!(world.group(1).placeholder(), Some(placeholder_for(id(2))));
+    world
+}
 
+/// A successor without its data waits for the lease, and the lease for that voter.
+#[test]
+fn a_voter_that_is_behind_is_sent_the_slot_before_the_successor() {
+    let mut world = with_placeholder();
+    let leader = world.group(0);
+    leader.open_snapshot(id(1), 99, ANY_RING, &mut Vec::new());
+    leader.break_off(id(1));
+    let step = leader.next_step(&[id(0), id(1), id(3)], &|_| Presence::Here);
+    assert_eq!(step, Step::Resync(id(1)));
+}
+
+#[test]
+fn only_a_committed_config_can_have_diverged() {
+    let mut world = with_placeholder();
+    world.write();
+    deliver_past(&mut world, &[2]);
+    let config = world.group(0).config().clone();
+    let follower = world.group(1);
+    assert!(!follower.has_diverged_from(&config));
+    let mut other = config.clone();
+    other.voters[2] = id(4);
+    assert!(follower.has_diverged_from(&other));
+
+    assert!(follower.pass_vote_to(id(3), &mut Vec::new()));
+    assert!(!follower.has_diverged_from(&config), "only this replica has passed the vote on");
+}
+
+/// Node 1 takes every commit to need it or the successor, and would be elected without the write.
+#[test]
+fn a_replaced_voter_that_returns_does_not_acknowledge_for_its_placeholder() {
+    let mut world = with_placeholder();
     converge(&mut world, &[0, 1, 2], &[1]);
     world.write();
     deliver_past(&mut world, &[1]);
