@@ -232,8 +232,10 @@ impl Moves {
         let Some(group) = &slots.seats[place].group else { return };
         let lacking: Vec<NodeId> = group.lacking().collect();
         // Who leaves gives its slots to whoever is there, though the others have a place for the
-        // dead on their ring. Nor do writes wait until all see the same ring.
+        // dead on their ring. Nor do writes wait until all see the same ring, which takes until the
+        // end of a grace if the receiver has never seen the member that is down.
         let holds_writes_up = self.hurried.contains(slot)
+            || slots.lacks_copy(slot)
             || lacking.iter().any(|node| group.config().has_voter(*node));
         let ring = if around.context.wish.leaving || holds_writes_up {
             ANY_RING

@@ -237,6 +237,22 @@ fn the_last_of_three_acknowledges_writes_again_when_a_stopped_node_is_back() {
     });
 }
 
+/// The new process has never seen host 2, so only host 0 keeps a place for it on the ring.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn slots_with_one_replica_get_a_second_while_a_stopped_node_has_its_grace() {
+    let name = "slots_with_one_replica_get_a_second_while_a_stopped_node_has_its_grace";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 3, false);
+        stop(&mut world, 2);
+        world.kill(1);
+        world.run(5 * SECOND);
+        world.start(1, &Begin::Join(vec![0]));
+        world.run_until("two hold every slot", 20 * SECOND, |world| world.is_served_without(2));
+        world.audit();
+    });
+}
+
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_founder_that_is_cut_off_acknowledges_no_write() {
