@@ -40,8 +40,8 @@ pub enum ImportError {
     Changed(String, &'static str),
     /// The source changed while it was read, by so many writes if it counts them.
     #[error(
-        "the source took {} meanwhile, so the copy differs from it: stop its writers, flush the \
-         target and import again (--allow-stale accepts such a copy)",
+        "the source took {} meanwhile, so the copy differs from it: stop its writers, delete the \
+         imported keys and import again (--allow-stale accepts such a copy)",
         writes(*.0)
     )]
     Written(Option<u64>),

@@ -143,8 +143,8 @@ fn went_on(shard: u16, revived: &Toll) -> Option<String> {
 fn possibly_lost(shard: u16, incomplete: &Toll) -> Option<String> {
     let went_on = went_on(shard, incomplete)?;
     Some(format!(
-        "DATA LOST (possibly): {went_on}; acknowledged writes that only the lost replicas held are \
-         missing"
+        "DATA LOST (possibly): {went_on}; if only the lost replicas held acknowledged writes, \
+         those are missing"
     ))
 }
 
@@ -152,9 +152,9 @@ fn possibly_lost(shard: u16, incomplete: &Toll) -> Option<String> {
 fn not_verified(shard: u16, unverified: &Toll) -> Option<String> {
     let (slots, go) = unverified.named("goes", "go")?;
     Some(format!(
-        "DATA LOST (possibly): shard {shard}: {slots} {go} on with this node's replica: one other \
-         replica is unreachable, and one has restarted without its data. Writes are missing only \
-         if that node started more than once while this node was cut off"
+        "DATA LOST (possibly): shard {shard}: {slots} {go} on here while one member is down and \
+         another has restarted without its data. Nothing is lost unless the restarted member has \
+         started more than once while this node was cut off: check its log"
     ))
 }
 
