@@ -1,6 +1,7 @@
 //! Nodes with data directories are killed under load, one alone or three at once, and started again
 //! with the command lines that they had.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -86,6 +87,11 @@ fn count(
 /// their WAL files. Whatever a slot acknowledged before its marker is then in those files too.
 fn wait_for_wal(cluster: &Cluster) {
     static NEXT: AtomicI64 = AtomicI64::new(0);
+    let files = |node: &Node| fs::read_dir(cluster.folder.join(&node.name)).unwrap().flatten();
+    // A WAL has many megabytes after some kills, and only its end can hold the markers.
+    let lengths: BTreeMap<PathBuf, usize> = (cluster.nodes.iter().flat_map(files))
+        .filter_map(|file| Some((file.path(), file.metadata().ok()?.len() as usize)))
+        .collect();
     let mut client = cluster.nodes[0].connect();
     let markers = COUNTERS.map(|key| {
         let marker = format!("<marker {}>", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -96,9 +102,12 @@ fn wait_for_wal(cluster: &Cluster) {
         marker
     });
     let wal = |node: &Node| -> String {
-        let files = fs::read_dir(cluster.folder.join(&node.name)).unwrap().flatten();
-        let bytes = files.flat_map(|file| fs::read(file.path())).collect::<Vec<_>>().concat();
-        String::from_utf8_lossy(&bytes).into_owned()
+        let appended = files(node).filter_map(|file| {
+            let bytes = fs::read(file.path()).ok()?;
+            let before = lengths.get(&file.path()).copied().unwrap_or(0);
+            Some(String::from_utf8_lossy(bytes.get(before..)?).into_owned())
+        });
+        appended.collect()
     };
     until(HANG_LIMIT, "the markers are in the WAL", || {
         let wals: Vec<String> = cluster.nodes.iter().map(wal).collect();
