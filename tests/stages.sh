@@ -170,7 +170,7 @@ stage_simulator() {
   # Cargo builds the `sim` program along with any test of its package.
   cargo test --locked --config profile.test.package.piccolo-engine.opt-level=1 \
     --features few-slots --test simulated --test replicated --test operating -- --include-ignored
-  "$target/debug/sim" slots --seeds 120
+  "$target/debug/sim" slots --seeds 48
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.

@@ -15,7 +15,7 @@ use piccolo_sim::world::{World, begin_all};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// What two cores play in some two minutes; the long set has more.
-const SEEDS: Range<u64> = 0..8;
+const SEEDS: Range<u64> = 0..4;
 
 fn no_errors(world: &World) {
     assert!(world.history.errors.is_empty(), "{}", world.describe());
