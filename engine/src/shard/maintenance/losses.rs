@@ -83,7 +83,7 @@ impl Losses {
         self.note(context.now.moment);
     }
 
-    /// Notes a slot that others have taken over without this node's writes, and the keys that go with it.
+    /// Notes a slot that others took over without this node's writes, and the keys that it held.
     pub(super) fn overtaken(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.overtaken.add(slot, keys);
         self.note(now);
