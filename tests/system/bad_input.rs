@@ -162,7 +162,8 @@ fn a_full_node_refuses_and_goes_on() {
     let (stored, refusal) = refused.expect("200 MiB do not fit into 64 MiB");
     let text = refusal.error().unwrap_or_default();
     assert!(text.starts_with("OOM command not allowed when used memory > 'maxmemory'"), "{text}");
-    assert!((32..=64).contains(&stored), "{stored} MiB were stored under a limit of 64 MiB");
+    // Each of the two shards may take one value before it learns that the node is full.
+    assert!((32..=65).contains(&stored), "{stored} MiB were stored under a limit of 64 MiB");
     // What frees or only reads goes on, and then there is room again.
     assert_eq!(client.call(&["GET", "full:0"]), Reply::Bulk(value.clone()));
     for at in 0..stored {
