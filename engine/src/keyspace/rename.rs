@@ -39,7 +39,7 @@ impl Keyspace<'_> {
         self.carry(from, database, to, true);
     }
 
-    /// Writes the target anew, so that its records hold the whole value.
+    /// Rewrites the target, so that its records hold the whole value.
     fn carry(&mut self, from: Key<'_>, database: Database, to: Key<'_>, stays: bool) {
         let own = self.database();
         let Some(entry) = self.look(from) else { return };
