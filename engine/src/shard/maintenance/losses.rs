@@ -77,7 +77,7 @@ impl Losses {
 
     /// Counts and notes a slot that goes on beside a node that restarted without its data, while
     /// the third replica is unreachable.
-    pub(super) fn is_unverified(&mut self, context: &mut Context, slot: Slot) {
+    pub(super) fn goes_on_unverified(&mut self, context: &mut Context, slot: Slot) {
         context.counters.slots_lost += 1;
         self.unverified.add(slot, 0);
         self.note(context.now.moment);

@@ -122,7 +122,9 @@ impl Maintenance {
                 Event::Leaderless => self.elections.lost_leader(slots, around, slot),
                 Event::Voted => self.elections.give_way(&around.context, slot),
                 Event::Unreadable => self.losses.unreadable(slot, now),
-                Event::UnverifiedSuccessor => self.losses.is_unverified(&mut around.context, slot),
+                Event::UnverifiedSuccessor => {
+                    self.losses.goes_on_unverified(&mut around.context, slot)
+                }
                 // Who goes on once a majority is lost for good has asked, and holds as much.
                 Event::Overtaken { .. }
                     if self.vacancies.has_survivors(slot) || self.roll_calls.has(slot) => {}

@@ -36,7 +36,8 @@ impl Slots {
         let opens = matches!(message.body, Body::Open { .. });
         let rests =
             opens && (self.rests(slot, around.context.now.moment) || self.shelf_outranks(&message));
-        let overwritten = self.keys_overwritten_by(place, &message).zip(self.seats[place].stand());
+        let overwritten =
+            self.keys_overwritten_by(place, &message).map(|keys| (keys, self.seats[place].stand()));
         self.with_group(around, place, |group, support, out| {
             // Whose snapshot it is counts all the same: it may be a new leader.
             group.receive(from, message, ring, support, out);
@@ -45,7 +46,7 @@ impl Slots {
             }
         });
         if let Some((keys, held)) = overwritten
-            && self.seats[place].stand() != Some(held)
+            && self.seats[place].stand() != held
         {
             self.marks.events.push((slot, Event::Overwritten { keys }));
         }
