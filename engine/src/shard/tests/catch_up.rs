@@ -1,19 +1,11 @@
 //! A new leader brings a replica that is behind up to date.
 
-use piccolo_ring::group::{ANY_RING, Step};
-use piccolo_schema::slot_message::Records;
-
 use super::cluster::{A, B, C, Cluster, KEY, requests, slot};
 
 /// `C` misses a change of `A`, and then `B` leads. Returns how many snapshots `B` has to send.
 fn snapshots_after_a_missed_change(slot_bytes: usize) -> usize {
     let mut cluster = Cluster::new();
-    cluster.step(A, Step::Learn(C));
-    cluster.act(A, |group, _, out| {
-        group.open_snapshot(C, 2, ANY_RING, out);
-        group.send_piece(C, Records::new(), None, out);
-    });
-    cluster.run();
+    cluster.add_learner(C, 2);
     let client = cluster.client(A);
     for part in 0..slot_bytes / 100_000 {
         cluster.send(client, &["SETRANGE", &format!("{{k}}{part}"), "100000", "x"]);

@@ -110,12 +110,7 @@ impl Cluster {
         }
         cluster.create_slot(A, slot());
         cluster.run();
-        cluster.step(A, Step::Learn(B));
-        cluster.act(A, |group, _, out| {
-            group.open_snapshot(B, 1, ANY_RING, out);
-            group.send_piece(B, Records::new(), None, out);
-        });
-        cluster.run();
+        cluster.add_learner(B, 1);
         cluster.step(A, Step::Promote(B));
         assert!(cluster.group(A).config_committed() && cluster.group(B).has_vote());
         cluster
@@ -160,6 +155,16 @@ impl Cluster {
         let shard = self.shard(node);
         let place = shard.slots.place(slot());
         shard.slots.with_group(&mut shard.around, place, act);
+    }
+
+    /// Has `A` send the slot, which must be empty, to a new learner.
+    pub(super) fn add_learner(&mut self, node: NodeId, snapshot: u64) {
+        self.step(A, Step::Learn(node));
+        self.act(A, |group, _, out| {
+            group.open_snapshot(node, snapshot, ANY_RING, out);
+            group.send_piece(node, Records::new(), None, out);
+        });
+        self.run();
     }
 
     /// Takes a rebalancing step, and runs as far as the paused pipes allow.

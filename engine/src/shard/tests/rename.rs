@@ -5,7 +5,6 @@ use std::sync::Arc;
 use piccolo_ring::group::{ANY_RING, Cursor, Step};
 use piccolo_schema::features::{RENAMES, SPOKEN};
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::slot_message::Records;
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests, slot};
 use crate::measures::counters::Proto;
@@ -75,12 +74,7 @@ fn a_follower_without_the_feature_gets_a_snapshot_and_no_rename_from_the_backlog
     for features in [SPOKEN, SPOKEN & !RENAMES] {
         let mut cluster = Cluster::with_paused(&[replies(C, A)]);
         cluster.resume_with_features(replies(C, A), features);
-        cluster.step(A, Step::Learn(C));
-        cluster.act(A, |group, _, out| {
-            group.open_snapshot(C, 2, ANY_RING, out);
-            group.send_piece(C, Records::new(), None, out);
-        });
-        cluster.run();
+        cluster.add_learner(C, 2);
         let client = cluster.client(A);
         fill(&mut cluster, client, "{k}a");
         let before = cluster.group(C).last();
