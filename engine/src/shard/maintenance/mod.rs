@@ -123,7 +123,7 @@ impl Maintenance {
                 Event::Voted => self.elections.give_way(&around.context, slot),
                 Event::Unreadable => self.losses.unreadable(slot, now),
                 Event::UnverifiedSuccessor => {
-                    self.losses.goes_on_unverified(&mut around.context, slot)
+                    self.losses.goes_on_unverified(&mut around.context, slot);
                 }
                 // Who goes on once a majority is lost for good has asked, and holds as much.
                 Event::Overtaken { .. }
