@@ -67,7 +67,7 @@ impl<D: Directory> WalLoader<D> {
     ///
     /// # Errors
     ///
-    /// The files that were read cannot be fsynced.
+    /// The files that were read cannot be fsynced, or this start cannot be recorded.
     pub fn into_writer(
         self,
         instance: NodeId,

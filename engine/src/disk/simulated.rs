@@ -39,6 +39,8 @@ pub(super) struct State {
     pub(super) fails_at: Option<usize>,
     pub(super) dies_at: Option<usize>,
     pub(super) capacity: Option<usize>,
+    /// A write in place needs free space too, as on btrfs and ZFS.
+    pub(super) is_copy_on_write: bool,
     /// Background fsyncs do not complete.
     pub(super) is_stuck: bool,
     pub(super) rng: Rng,
@@ -196,7 +198,9 @@ impl Directory for Disk {
     }
 
     fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
-        let available = self.free_bytes()? + self.open(name).unwrap_or(0) - at;
+        let overwritable = self.open(name).unwrap_or(0).saturating_sub(at);
+        let is_copy_on_write = self.0.borrow().is_copy_on_write;
+        let available = self.free_bytes()? + if is_copy_on_write { 0 } else { overwritable };
         let state = &mut *self.0.borrow_mut();
         state.count_call()?;
         let file = *state.names.entry(name.into()).or_insert_with(|| {

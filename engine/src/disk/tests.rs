@@ -3,6 +3,7 @@ mod unreadable;
 
 use std::time::Duration;
 
+use piccolo_gossip::{RosterEntry, RosterStatus};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot, Version};
 use proptest::prelude::*;
@@ -237,6 +238,31 @@ fn an_id_follows_the_last_start_on_the_directory_even_if_the_disk_was_full() {
     disk.truncate("node", bytes - 1).unwrap();
     assert!(start(&disk, 13).follows(third), "the other copy has the id");
     assert!(!start(&backup, 11).follows(first), "a backup cannot know of later starts");
+}
+
+#[test]
+fn only_a_node_without_other_members_starts_on_a_full_copy_on_write_disk() {
+    let mut disk = short_wal().0;
+    disk.0.borrow_mut().is_copy_on_write = true;
+    disk.leave_free(Some(0));
+    assert!(start(&disk).is_ok());
+
+    disk.leave_free(None);
+    let mut node = NodeFile::read(&mut disk).unwrap().unwrap();
+    node.roster.members.push(RosterEntry {
+        name: "b".to_owned(),
+        id: NodeId(2),
+        generation: 1,
+        peer: ([127, 0, 0, 1], 7380).into(),
+        features: 0,
+        fate: RosterStatus::Expected,
+    });
+    node.write(&mut disk).unwrap();
+    disk.leave_free(Some(0));
+    let error = start(&disk).err().expect("an unrecorded process could lose its vote's writes");
+    assert!(error.is_transient() && error.to_string().contains("free 1 MiB"), "{error}");
+    disk.leave_free(None);
+    assert!(start(&disk).is_ok());
 }
 
 #[test]

@@ -19,6 +19,10 @@ use crate::disk::segment::{
 /// The temporary name of a new segment until its header is durable.
 const TEMP_SEGMENT_NAME: &str = "next.tmp";
 
+/// Only a copy-on-write file system needs free space to overwrite the `node` file.
+const START_UNRECORDED: &str =
+    "the node must record its start before it votes; free 1 MiB on this disk, and start it again";
+
 /// The segments of a WAL that is being written.
 #[derive(Debug)]
 pub(crate) struct SegmentChain<D> {
@@ -55,10 +59,17 @@ impl<D: Directory> SegmentChain<D> {
         node.process = Some(instance);
         // A process that was killed may have left its last writes in the page cache only.
         if node.roster.cluster.is_some() {
+            let is_alone = node.roster.expected().next().is_none();
             node.sync_after_read(&mut directory)?;
             match node.write(&mut directory) {
-                // A full copy-on-write file system refuses even a write in place.
-                Err(error) if is_out_of_space(&error) => {}
+                // A node without other members has no vote that a later process could use again.
+                Err(error) if is_out_of_space(&error) && is_alone => {}
+                Err(error) if is_out_of_space(&error) => {
+                    return Err(io::Error::new(
+                        error.kind(),
+                        format!("{error}: {START_UNRECORDED}"),
+                    ));
+                }
                 written => written?,
             }
         }
