@@ -125,7 +125,6 @@ pub enum Broken {
 /// // What comes back goes into `conversation.received(bytes, |event| ...)`.
 /// assert_eq!(id, 1);
 /// ```
-#[derive(Debug)]
 pub struct Conversation {
     pieces: bool,
     host: Option<Host>,
@@ -146,6 +145,17 @@ pub struct Conversation {
     incoming_value: Option<(u64, usize)>,
     /// The node has sent a refusal, and executes nothing more.
     refused: bool,
+}
+
+/// Omits the buffers, because the handshake in the outbox holds the password.
+impl std::fmt::Debug for Conversation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Conversation")
+            .field("host", &self.host)
+            .field("in_flight", &self.in_flight)
+            .field("refused", &self.refused)
+            .finish_non_exhaustive()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -651,6 +661,12 @@ mod tests {
         conversation.sent(bytes);
         conversation.value_sent(100_000);
         assert_eq!(conversation.ask(b"k", Op::Topology), Ok(2));
+    }
+
+    #[test]
+    fn the_debug_output_omits_the_password() {
+        let greeting = Greeting { password: vec![231; 8], ..Greeting::default() };
+        assert!(!format!("{:?}", Conversation::new(greeting)).contains("231"));
     }
 
     #[test]

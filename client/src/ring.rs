@@ -52,7 +52,7 @@ impl Ring {
         &self.nodes
     }
 
-    /// The node that leads the slot of `key`.
+    /// The node that leads the slot of `key` in databases 0 to 15.
     pub fn owner(&self, key: &[u8]) -> Option<&Node> {
         self.nodes.get(self.owner_at(slot_of(key))?)
     }
