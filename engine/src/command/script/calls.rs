@@ -170,8 +170,8 @@ impl ScriptRun<'_, '_> {
             self.gauges.timed_out.set(self.gauges.timed_out.get() + 1);
             let millis = self.timer.time.max.as_millis();
             format!(
-                "LIMIT Script aborted: it ran longer than {millis} ms (--script-time-max). Nothing \
-                 was changed."
+                "LIMIT Script aborted: it ran longer than {millis} ms of CPU time \
+                 (--script-time-max). Nothing was changed."
             )
         })
     }

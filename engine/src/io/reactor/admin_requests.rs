@@ -65,8 +65,11 @@ impl Reactor {
             return;
         }
         let seconds = self.drain.as_secs();
-        if self.queues.wal.is_some() && self.node.members().count() == 1 {
+        let is_alone = self.node.members().count() == 1;
+        if is_alone && self.queues.wal.is_some() {
             log::info!("stopping once all writes are on disk");
+        } else if is_alone {
+            log::info!("stopping: this node has no data directory, and no other node has its keys");
         } else if was_leaving {
             log::info!("stopping during a leave: slot migration continues for at most {seconds} s");
         } else {

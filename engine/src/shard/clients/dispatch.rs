@@ -182,7 +182,8 @@ impl Clients {
             return self.deny(connection_id, "NOAUTH Authentication required.");
         }
         if env.context.is_replaying_wal() && !command.flags.contains(Flags::LOADING) {
-            return self.deny(connection_id, "LOADING this node is reading its keys from disk");
+            let error = "LOADING this node is replaying its WAL or looking for its cluster";
+            return self.deny(connection_id, error);
         }
         if !session.admits(outbox.unsent_bytes(), self.requests.is_full()) {
             return DispatchResult::Waits;
