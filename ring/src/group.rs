@@ -343,6 +343,15 @@ impl Group {
         }
     }
 
+    /// Makes a follower enter a higher `term`, and tells its leader, which then steps down.
+    pub fn depose_leader(&mut self, term: Term, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
+        let leader = self.leader();
+        if term > self.term && !self.is_leader() && leader.is_some() {
+            self.become_follower(term, NodeId::NONE, out);
+            self.send_ack(leader, grants, out);
+        }
+    }
+
     fn send(&self, to: NodeId, lane: Lane, body: Body, out: &mut Vec<Effect>) {
         self.send_in_term(self.term, to, lane, body, out);
     }

@@ -125,7 +125,10 @@ impl Maintenance {
                 Event::Leaderless => self.elections.on_leader_lost(slots, env, slot),
                 Event::Voted => self.elections.postpone(&env.context, slot),
                 Event::Undecodable => self.losses.undecodable(slot, now),
-                Event::UnverifiedSuccessor => {
+                Event::UnverifiedSuccessor(node) => {
+                    if let Some(group) = slots.group(slot) {
+                        self.quorum_loss.record_unverified(group, node, now);
+                    }
                     self.losses.record_unverified(&mut env.context, slot);
                 }
                 // A node that recovers from a lost quorum has polled this one first, and holds at

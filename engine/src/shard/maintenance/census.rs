@@ -125,6 +125,7 @@ impl Census {
         let is_peer = |node: &NodeId| context.members.peers.iter().any(|peer| peer.id == *node);
         let behind = self.followers.behind().filter(is_peer);
         let is_published = shared.followers_behind.try_publish(behind);
+        // A replica that catches up or finds its leader sets no mark.
         self.stale |= !is_published || counts.catching_up + counts.leaderless > 0;
         shared.slots_under_replicated.set(counts.under_replicated);
         shared.slots_leaderless.set(counts.leaderless);
@@ -160,9 +161,7 @@ impl Census {
         if has_quorum {
             let is_owner = placement.owners(slot).contains(&context.me);
             // A new leader that cannot reach this replica is known only from the routes.
-            let route = slots.routes.get(slot);
-            let is_outdated = (route.era, route.term) > (group.era(), group.term());
-            let follows = !is_outdated && is_reachable(group.leader());
+            let follows = !slots.is_behind_route(group) && is_reachable(group.leader());
             counts.leaderless += u64::from(is_owner && !follows);
         } else if recovering_node(group, &is_reachable) == Some(context.me) {
             counts.stranded += 1;

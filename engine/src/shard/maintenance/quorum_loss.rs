@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use piccolo_ring::group::{Group, Lane, Presence};
+use piccolo_ring::group::{Group, Lane, Presence, is_placeholder};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Changes, Config, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -21,10 +21,13 @@ use crate::slot_set::SlotSet;
 /// empty.
 const RECREATE_DELAY: Duration = Duration::from_secs(2);
 
-/// That delay if the leader is unknown to this node: an instance that exited before this node
-/// joined, or a member so new that gossip has not reported it yet. It is longer than the interval
-/// of gossip's full state exchange.
-const RECREATE_DELAY_UNKNOWN_LEADER: Duration = Duration::from_secs(12);
+/// How long a leader or voter must be unknown to gossip before it counts as gone. It may be an
+/// instance that this node has missed, or a member so new that gossip has not reported it yet. This
+/// is longer than the interval of gossip's full state exchange.
+const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// How long an unverified successor may fail to elect a leader before its vote no longer counts.
+const SUCCESSOR_VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A shard's recovery state for leaderless slots.
 #[derive(Debug, Default)]
@@ -36,6 +39,21 @@ pub(crate) struct QuorumLossRecovery {
     /// For each slot that has permanently lost its quorum, the last versions that other nodes
     /// reported.
     survivors: BTreeMap<Slot, BTreeMap<NodeId, Version>>,
+    /// The slots whose local replica has passed a vote to an unverified successor.
+    unverified: BTreeMap<Slot, UnverifiedSuccessor>,
+    /// Nodes of a config that gossip has not reported, and when they count as gone. That time runs
+    /// only while this node sees a majority of the members.
+    unknown: BTreeMap<NodeId, Moment>,
+}
+
+/// A successor that may refuse its vote: if its previous instance led the slot, it waits for the
+/// third replica, and cannot know when that replica is gone.
+#[derive(Clone, Copy, Debug)]
+struct UnverifiedSuccessor {
+    node: NodeId,
+    /// The local replica's last change when the vote was passed. Any new leader adds a change.
+    last: Version,
+    due: Moment,
 }
 
 impl QuorumLossRecovery {
@@ -55,9 +73,51 @@ impl QuorumLossRecovery {
         self.reported_empty.remove(&slot);
     }
 
+    /// Records that the local replica has passed a vote to `node`, an unverified successor.
+    pub(super) fn record_unverified(&mut self, group: &Group, node: NodeId, now: Moment) {
+        let (last, due) = (group.last(), now + SUCCESSOR_VOTE_TIMEOUT);
+        self.unverified.insert(group.slot(), UnverifiedSuccessor { node, last, due });
+    }
+
+    /// Whether so many voters of the slot at `slot_index` will never return, or never vote, that no
+    /// election can succeed.
+    fn has_lost_majority(&self, slots: &Slots, context: &Context, slot_index: usize) -> bool {
+        let Some(group) = &slots.local_slots[slot_index].group else { return false };
+        let refusing = self.unverified.get(&group.slot()).filter(|successor| {
+            successor.last == group.last() && successor.due <= context.now.moment
+        });
+        let voters =
+            group.config().voters.iter().filter_map(|voter| self.survivor(context, *voter));
+        let left = voters.filter(|node| refusing.is_none_or(|successor| successor.node != *node));
+        group.last() > Version::ZERO && left.count() < group.config().majority()
+    }
+
+    /// The node that holds an id in a config, unless there is none or it is permanently gone.
+    fn survivor(&self, context: &Context, id: NodeId) -> Option<NodeId> {
+        let has_timed_out = |node: &NodeId| {
+            self.unknown.get(node).is_some_and(|due| *due <= context.now.moment)
+                && is_unknown(context, *node)
+        };
+        let holder = context.members.holder_of(id);
+        holder.filter(|node| !never_returns(context, *node) && !has_timed_out(node))
+    }
+
+    /// Starts the timeout of each node in the group's config that gossip has not reported.
+    fn record_unknown_nodes(&mut self, group: &Group, context: &Context) {
+        if !context.members.majority {
+            return self.unknown.clear();
+        }
+        let Config { voters, learners, .. } = group.config();
+        for node in voters.iter().chain(learners).filter(|node| is_unknown(context, **node)) {
+            self.unknown.entry(*node).or_insert(context.now.moment + UNKNOWN_NODE_TIMEOUT);
+        }
+    }
+
     /// Records the slot at `slot_index` if it has permanently lost its quorum.
     pub(super) fn record_if_lost(&mut self, slots: &Slots, context: &Context, slot_index: usize) {
-        if has_lost_majority(slots, context, slot_index) {
+        let Some(group) = &slots.local_slots[slot_index].group else { return };
+        self.record_unknown_nodes(group, context);
+        if self.has_lost_majority(slots, context, slot_index) {
             self.survivors.entry(slots.slot_at(slot_index)).or_default();
         }
     }
@@ -78,7 +138,7 @@ impl QuorumLossRecovery {
     ) {
         let left = self.survivors.keys().copied();
         for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
-            if !has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
+            if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
                 self.survivors.remove(&slot);
             } else if !uses_recovery_polls(&env.context) && self.has_best_replica(slots, env, slot)
             {
@@ -95,7 +155,7 @@ impl QuorumLossRecovery {
         let leader = group.leader();
         // A learner may have been fully up to date when the last voter was lost.
         let known = voters.iter().chain(learners);
-        let known: Vec<NodeId> = known.filter_map(|id| survivor(&env.context, *id)).collect();
+        let known: Vec<NodeId> = known.filter_map(|id| self.survivor(&env.context, *id)).collect();
         // A node that joined through a later config may be more recent too.
         let others = env.peers.ids();
         let others = others.filter(|node| env.presence(*node) != Presence::Away);
@@ -198,18 +258,10 @@ impl QuorumLossRecovery {
     }
 }
 
-/// Whether so many voters of the slot at `slot_index` will never return that no election can
-/// succeed.
-fn has_lost_majority(slots: &Slots, context: &Context, slot_index: usize) -> bool {
-    let Some(group) = &slots.local_slots[slot_index].group else { return false };
-    let Config { voters, .. } = group.config();
-    let left = voters.iter().filter_map(|voter| survivor(context, *voter)).count();
-    group.last() > Version::ZERO && left < group.config().majority()
-}
-
-/// The node that holds an id in a config, unless there is none or it is permanently gone.
-fn survivor(context: &Context, id: NodeId) -> Option<NodeId> {
-    context.members.holder_of(id).filter(|node| !never_returns(context, *node))
+/// Whether gossip has no record of a node in a config.
+fn is_unknown(context: &Context, node: NodeId) -> bool {
+    let members = &context.members;
+    !is_placeholder(node) && members.node(node).is_none() && !members.gone.contains(&node)
 }
 
 /// Whether a node is treated as permanently gone. With one replica per slot, it is enough that the
@@ -257,7 +309,7 @@ fn recreate_delay(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<Duration>
         leader if !mine || leader == env.context.me => None,
         leader if never_returns(&env.context, leader) => Some(RECREATE_DELAY),
         leader if env.peers.contains(leader) => None,
-        _ => Some(RECREATE_DELAY_UNKNOWN_LEADER),
+        _ => Some(UNKNOWN_NODE_TIMEOUT),
     }
 }
 

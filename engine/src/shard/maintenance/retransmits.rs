@@ -69,6 +69,7 @@ impl Retransmits {
                 slots.marks.unsettled.remove(slot);
             } else {
                 drop_silent_voters(slots, env, slot_index);
+                slots.adopt_term_of_lost_leader(env, slot);
                 visit(slots, env, slot);
                 retransmit(slots, env, slot);
             }

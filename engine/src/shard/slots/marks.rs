@@ -1,6 +1,6 @@
 //! Dirty sets and events that the slots leave for maintenance.
 
-use piccolo_schema::ids::Slot;
+use piccolo_schema::ids::{NodeId, Slot};
 
 use crate::slot_set::SlotSet;
 
@@ -32,7 +32,7 @@ pub(crate) enum Event {
     TakenOver { keys: usize },
     /// It passed a reserved vote to a successor, though an unreachable replica may hold later
     /// writes.
-    UnverifiedSuccessor,
+    UnverifiedSuccessor(NodeId),
     /// A snapshot that lacks committed changes replaced it and its `keys`.
     Overwritten { keys: usize },
 }

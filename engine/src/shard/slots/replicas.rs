@@ -106,10 +106,10 @@ impl Slots {
     /// message.
     pub(crate) fn is_settled(&self, env: &ShardEnv, slot_index: usize) -> bool {
         let Some(group) = &self.local_slots[slot_index].group else { return true };
-        let (slot, route) = (self.slot_at(slot_index), self.routes.get(self.slot_at(slot_index)));
+        let slot = self.slot_at(slot_index);
         let follows = || {
             env.peers.contains(group.leader())
-                && (route.era, route.term) <= (group.era(), group.term())
+                && !self.is_behind_route(group)
                 && env.context.target.placement.owners(slot).contains(&env.context.me)
         };
         let leads = || group.is_leader() && !needs_successor(env, group);

@@ -1,6 +1,6 @@
 //! Routes requests to the leader of their slot, and handles route updates.
 
-use piccolo_ring::group::Lane;
+use piccolo_ring::group::{Group, Lane};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::slot_message::Route;
@@ -34,6 +34,30 @@ impl Slots {
     fn to_peer(node: NodeId, bytes: usize) -> Destination {
         let lane = if bytes > ORDINARY_BYTES_MAX { Lane::Bulk } else { Lane::Ordinary };
         Destination::Peer(node, lane)
+    }
+
+    /// Whether the routes name a leader of a later era or term than `group` has seen.
+    pub(crate) fn is_behind_route(&self, group: &Group) -> bool {
+        let route = self.routes.get(group.slot());
+        (route.era, route.term) > (group.era(), group.term())
+    }
+
+    /// Forces an election if the slot's leader has a lower term than the route of a node that will
+    /// never return. Only the route of a higher term can replace that route.
+    pub(crate) fn adopt_term_of_lost_leader(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let route = *self.routes.get(slot);
+        let has_lower_leader = |group: &Group| {
+            group.era() == route.era
+                && self.is_behind_route(group)
+                && env.peers.is_reachable(group.leader())
+        };
+        if env.context.members.over.contains(&route.leader)
+            && self.group(slot).is_some_and(has_lower_leader)
+        {
+            self.with_group(env, self.slot_index(slot), |group, grants, out| {
+                group.depose_leader(route.term, grants, out);
+            });
+        }
     }
 
     /// Updates the route from the leader that the replica at `slot_index` knows.

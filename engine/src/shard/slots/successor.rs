@@ -46,7 +46,7 @@ impl Slots {
         if is_passed {
             self.marks.unsettled.insert(slot);
             if succession == Succession::Unverified {
-                self.marks.events.push((slot, Event::UnverifiedSuccessor));
+                self.marks.events.push((slot, Event::UnverifiedSuccessor(successor)));
             }
         }
         is_passed

@@ -161,6 +161,31 @@ fn a_replica_that_missed_a_whole_life_of_the_successor_undoes_no_write() {
     });
 }
 
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_replica_that_missed_a_successor_serves_once_the_third_is_removed() {
+    let name = "a_replica_that_missed_a_successor_serves_once_the_third_is_removed";
+    for_seeds(name, 0..6, |seed| {
+        let mut world = cluster(seed, 3, false);
+        stop(&mut world, 2);
+        cut_off(&mut world, 0);
+        world.start(2, &StartMode::Join(vec![1]));
+        world.run_until("the majority serves", 20 * SECOND, |world| world.is_served_without(0));
+        world.kill(2);
+        world.start(2, &StartMode::Join(vec![1]));
+        world.run(4 * SECOND);
+        world.history.mark_slots_lost(|_| true);
+        world.kill(1);
+        world.network.cuts.clear();
+        world.run_until("it is removed", 60 * SECOND, |world| world.remove(2, 1).is_ok());
+        world.settle(90 * SECOND);
+        assert!(slots_lost(&world) > 0, "{}", world.describe());
+        world.history.end_data_loss();
+        world.overwrite_all(2);
+        world.audit();
+    });
+}
+
 /// Hosts 1 and 2 acknowledge writes that host 0 misses. Then host 2 crashes, and its next life
 /// reaches only host 0.
 fn miss_a_life_and_the_third_replica(world: &mut World, is_wiped: bool) {
