@@ -44,6 +44,8 @@ pub(crate) struct QuorumLossRecovery {
     /// Nodes of a config that gossip has not reported, and when they count as gone. That time runs
     /// only while this node sees a majority of the members.
     unknown: BTreeMap<NodeId, Moment>,
+    /// Voters time out only while this holds: unreachable members may be a later majority.
+    reaches_all_members: bool,
 }
 
 /// A successor that may refuse its vote: if its previous instance led the slot, it waits for the
@@ -83,23 +85,24 @@ impl QuorumLossRecovery {
     /// election can succeed.
     fn has_lost_majority(&self, slots: &Slots, context: &Context, slot_index: usize) -> bool {
         let Some(group) = &slots.local_slots[slot_index].group else { return false };
-        let refusing = self.unverified.get(&group.slot()).filter(|successor| {
-            successor.last == group.last() && successor.due <= context.now.moment
-        });
-        let voters =
-            group.config().voters.iter().filter_map(|voter| self.survivor(context, *voter));
-        let left = voters.filter(|node| refusing.is_none_or(|successor| successor.node != *node));
-        group.last() > Version::ZERO && left.count() < group.config().majority()
+        let refuses = |node: NodeId| {
+            self.unverified.get(&group.slot()).is_some_and(|successor| {
+                (successor.node, successor.last) == (node, group.last())
+                    && successor.due <= context.now.moment
+            })
+        };
+        let counts = |node: &NodeId| {
+            let has_timed_out = refuses(*node) || self.has_stayed_unknown(context, *node);
+            !(self.reaches_all_members && has_timed_out)
+        };
+        let voters = group.config().voters.iter().filter_map(|voter| survivor(context, *voter));
+        group.last() > Version::ZERO && voters.filter(counts).count() < group.config().majority()
     }
 
-    /// The node that holds an id in a config, unless there is none or it is permanently gone.
-    fn survivor(&self, context: &Context, id: NodeId) -> Option<NodeId> {
-        let has_timed_out = |node: &NodeId| {
-            self.unknown.get(node).is_some_and(|due| *due <= context.now.moment)
-                && is_unknown(context, *node)
-        };
-        let holder = context.members.holder_of(id);
-        holder.filter(|node| !never_returns(context, *node) && !has_timed_out(node))
+    /// Whether gossip has not reported a node of a config for [`UNKNOWN_NODE_TIMEOUT`].
+    fn has_stayed_unknown(&self, context: &Context, node: NodeId) -> bool {
+        self.unknown.get(&node).is_some_and(|due| *due <= context.now.moment)
+            && is_unknown(context, node)
     }
 
     /// Starts the timeout of each node in the group's config that gossip has not reported.
@@ -136,6 +139,7 @@ impl QuorumLossRecovery {
         env: &mut ShardEnv,
         losses: &mut Losses,
     ) {
+        self.reaches_all_members = env.context.members.majority && !is_any_member_away(env);
         let left = self.survivors.keys().copied();
         for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
@@ -155,7 +159,9 @@ impl QuorumLossRecovery {
         let leader = group.leader();
         // A learner may have been fully up to date when the last voter was lost.
         let known = voters.iter().chain(learners);
-        let known: Vec<NodeId> = known.filter_map(|id| self.survivor(&env.context, *id)).collect();
+        let known = known.filter_map(|id| survivor(&env.context, *id));
+        let known: Vec<NodeId> =
+            known.filter(|node| !self.has_stayed_unknown(&env.context, *node)).collect();
         // A node that joined through a later config may be more recent too.
         let others = env.peers.ids();
         let others = others.filter(|node| env.presence(*node) != Presence::Away);
@@ -256,6 +262,11 @@ impl QuorumLossRecovery {
             reported_empty.insert(from);
         }
     }
+}
+
+/// The node that holds an id in a config, unless there is none or it is permanently gone.
+fn survivor(context: &Context, id: NodeId) -> Option<NodeId> {
+    context.members.holder_of(id).filter(|node| !never_returns(context, *node))
 }
 
 /// Whether gossip has no record of a node in a config.

@@ -186,6 +186,48 @@ fn a_replica_that_missed_a_successor_serves_once_the_third_is_removed() {
     });
 }
 
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_replica_that_missed_a_successor_starts_no_era_during_a_partition() {
+    let name = "a_replica_that_missed_a_successor_starts_no_era_during_a_partition";
+    for_seeds(name, 0..2, |seed| {
+        let mut world = World::with_replicas(seed, &[1; 6], 3);
+        let partition = |world: &mut World, side: &[usize]| {
+            let pairs = (0..6).flat_map(|from| (0..6).map(move |to| (from, to)));
+            world.network.cuts.clear();
+            world.network.cuts.extend(pairs.filter(|(a, b)| side.contains(a) != side.contains(b)));
+        };
+        start_all(&mut world, 6);
+        world.settle(60 * SECOND);
+        world.add_busy_clients(6, &[3, 4, 5], 50);
+        world.run(SECOND);
+        world.drain_clients();
+        world.checkers.allow_slow_replies = true;
+        stop(&mut world, 2);
+        partition(&mut world, &[0]);
+        world.start(2, &StartMode::Join(vec![3]));
+        world.run(60 * SECOND);
+        world.kill(1);
+        world.run_until("it is removed", 60 * SECOND, |world| world.remove(3, 1).is_ok());
+        world.run(30 * SECOND);
+        // Slots whose leader has not changed continue with the unverified successor.
+        world.checkers.allow_split_brain = true;
+        world.kill(2);
+        partition(&mut world, &[3, 4]);
+        // The next instance learns the routes before host 0 asks for its vote.
+        world.network.cuts.extend([(0, 2), (2, 0), (0, 5), (5, 0)]);
+        world.start(2, &StartMode::Join(vec![5]));
+        world.run(15 * SECOND);
+        partition(&mut world, &[3, 4]);
+        world.run(60 * SECOND);
+        assert!(!world.has_logged(0, "in a new era"), "{}", world.describe());
+        world.network.cuts.clear();
+        world.run_until("every slot is served", 60 * SECOND, |world| {
+            world.served_by().iter().all(Option::is_some)
+        });
+    });
+}
+
 /// Hosts 1 and 2 acknowledge writes that host 0 misses. Then host 2 crashes, and its next life
 /// reaches only host 0.
 fn miss_a_life_and_the_third_replica(world: &mut World, is_wiped: bool) {
