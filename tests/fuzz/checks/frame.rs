@@ -13,8 +13,13 @@ pub(crate) fn check(bytes: &[u8]) {
     while let Ok(Some(length)) = frame_bytes(rest) {
         let Some(frame) = rest.get(..length).filter(|frame| !frame.is_empty()) else { break };
         // An error is the sender's fault. The items before it have already been delivered.
-        let mut items = 0_usize;
-        drop(link::read(frame, &mut Arena::default(), |_| items += 1));
+        // Each request is delivered twice: as a prefetch hint, and then as itself.
+        let (mut hints, mut others) = (0_usize, 0_usize);
+        drop(link::read(frame, &mut Arena::default(), |item| match item {
+            link::Item::Coming(..) => hints += 1,
+            _ => others += 1,
+        }));
+        let items = hints.max(others);
         assert!(items <= length + ITEMS_EXTRA, "{items} items in {length} bytes");
         let mut items = 0_usize;
         drop(kv::read(frame, |_| items += 1));
