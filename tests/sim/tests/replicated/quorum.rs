@@ -30,8 +30,13 @@ fn cluster(seed: u64, nodes: usize, has_disks: bool) -> World {
 }
 
 fn cut_off(world: &mut World, victim: usize) {
-    for other in (0..3).filter(|other| *other != victim) {
-        world.network.cuts.extend([(victim, other), (other, victim)]);
+    partition(world, &[victim]);
+}
+
+/// Cuts every link between the hosts of `side` and the other hosts.
+fn partition(world: &mut World, side: &[usize]) {
+    for other in (0..world.hosts.len()).filter(|other| !side.contains(other)) {
+        world.network.cuts.extend(side.iter().flat_map(|host| [(*host, other), (other, *host)]));
     }
 }
 
@@ -192,11 +197,6 @@ fn a_replica_that_missed_a_successor_starts_no_era_during_a_partition() {
     let name = "a_replica_that_missed_a_successor_starts_no_era_during_a_partition";
     for_seeds(name, 0..2, |seed| {
         let mut world = World::with_replicas(seed, &[1; 6], 3);
-        let partition = |world: &mut World, side: &[usize]| {
-            let pairs = (0..6).flat_map(|from| (0..6).map(move |to| (from, to)));
-            world.network.cuts.clear();
-            world.network.cuts.extend(pairs.filter(|(a, b)| side.contains(a) != side.contains(b)));
-        };
         start_all(&mut world, 6);
         world.settle(60 * SECOND);
         world.add_busy_clients(6, &[3, 4, 5], 50);
@@ -204,7 +204,7 @@ fn a_replica_that_missed_a_successor_starts_no_era_during_a_partition() {
         world.drain_clients();
         world.checkers.allow_slow_replies = true;
         stop(&mut world, 2);
-        partition(&mut world, &[0]);
+        cut_off(&mut world, 0);
         world.start(2, &StartMode::Join(vec![3]));
         world.run(60 * SECOND);
         world.kill(1);
@@ -213,11 +213,13 @@ fn a_replica_that_missed_a_successor_starts_no_era_during_a_partition() {
         // Slots whose leader has not changed continue with the unverified successor.
         world.checkers.allow_split_brain = true;
         world.kill(2);
+        world.network.cuts.clear();
         partition(&mut world, &[3, 4]);
         // The next instance learns the routes before host 0 asks for its vote.
         world.network.cuts.extend([(0, 2), (2, 0), (0, 5), (5, 0)]);
         world.start(2, &StartMode::Join(vec![5]));
         world.run(15 * SECOND);
+        world.network.cuts.clear();
         partition(&mut world, &[3, 4]);
         world.run(60 * SECOND);
         assert!(!world.has_logged(0, "in a new era"), "{}", world.describe());
