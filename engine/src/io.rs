@@ -74,12 +74,12 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     let clock = Clock::start();
     let keys = config.cluster_key.as_deref().map(key_file::read).transpose()?;
     if let (Some(keys), Some(file)) = (&keys, &config.cluster_key) {
-        log::info!("--cluster-key {}: {}", file.display(), key_file::describe(keys));
+        tracing::info!("--cluster-key {}: {}", file.display(), key_file::describe(keys));
     }
     let access = admin_access(config)?;
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
     if let Some(warning) = fd_budget.low_limit_warning(config.clients_max) {
-        log::warn!("{warning}");
+        tracing::warn!("{warning}");
     }
     let clients_max = fd_budget.clients_max(config.clients_max);
     let directory = DataDirectory::open(config)?;
@@ -124,7 +124,7 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     let resources =
         ReactorResources { clock, poll, bell, sockets, queues, pinning, view, requests, shared };
     let mut reactor = Reactor::new(config, me, keys, resources)?;
-    log::info!("{}", startup_message(config, resumes));
+    tracing::info!("{}", startup_message(config, resumes));
     let result = reactor.run();
     let wal = reactor.stop_shards();
     for worker in workers {

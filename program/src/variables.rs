@@ -8,7 +8,7 @@ pub fn warn_of_misspelt<Flags: Args>(prefix: &str) {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let misspelt = misspelt::<Flags>(prefix, names);
     if !misspelt.is_empty() {
-        log::warn!("unknown environment variable {}: misspelled?", misspelt.join(", "));
+        tracing::warn!("unknown environment variable {}: misspelled?", misspelt.join(", "));
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) fn raise_limit(connections_max: u32, bodies_max: u32) -> u32 {
     let allowed = open_files::raise(needed).unwrap_or_else(|refused| refused.allowed);
     let fitting = fitting(connections_max, reserve, allowed);
     if fitting < connections_max {
-        log::warn!(
+        tracing::warn!(
             "--connections-max {connections_max}: lowered to {fitting}, since the system allows \
              {allowed} open files (ulimit -n) and connections to nodes need some"
         );

@@ -81,7 +81,7 @@ impl Download {
             node.put_back(connection);
         }
         Poll::Ready(chunk).map_err(|failure| {
-            log::warn!("download of a value aborted: {failure}");
+            tracing::warn!("download of a value aborted: {failure}");
             io::Error::other(failure)
         })
     }

@@ -71,7 +71,7 @@ impl Export {
         if let Err(problem) = self.write_pages(first).await
             && self.client.send(Err(io::Error::other(problem.detail.clone()))).await.is_ok()
         {
-            log::warn!("export aborted: {}", problem.detail);
+            tracing::warn!("export aborted: {}", problem.detail);
         }
     }
 

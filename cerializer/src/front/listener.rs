@@ -81,13 +81,13 @@ async fn run(config: &Config) -> Result<(), ServeError> {
     let service = Service::new(config, Rc::clone(&cluster), Rc::clone(&connections))?;
     tokio::task::spawn_local(Rc::clone(&cluster).refresh_topology());
     tokio::task::spawn_local(tick(clock.clone(), cluster, Rc::clone(&connections)));
-    log::info!("listening on {}", config.listen);
+    tracing::info!("listening on {}", config.listen);
     let connections_max = connections_max as usize;
     let (refused, last_logged_at) = (Cell::new(0), Cell::new(None));
     let server = Server { connections, service, connections_max, clock, refused, last_logged_at };
     server.accept(&listener, &mut terminate, &mut interrupt).await;
     drop(listener);
-    log::info!("stopping: draining {} connections", server.connections.count());
+    tracing::info!("stopping: draining {} connections", server.connections.count());
     server.drain(config.drain, &mut terminate, &mut interrupt).await;
     Ok(())
 }
@@ -146,7 +146,7 @@ impl Server {
                     tokio::task::spawn_local(served);
                 }
                 Some(Err(error)) => {
-                    log::warn!("cannot accept a connection: {error}");
+                    tracing::warn!("cannot accept a connection: {error}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -158,7 +158,7 @@ impl Server {
     fn refuse(&self, stream: &TcpStream) {
         let response = Problem::new(Kind::Busy, "too many connections").to_closing_response();
         if let Err(error) = stream.try_write(&response) {
-            log::debug!("cannot send 503 to a refused connection: {error}");
+            tracing::debug!("cannot send 503 to a refused connection: {error}");
         }
         self.refused.set(self.refused.get() + 1);
         if self
@@ -168,7 +168,9 @@ impl Server {
         {
             self.last_logged_at.set(Some(self.clock.millis()));
             let (refused, open) = (self.refused.take(), self.connections.count());
-            log::warn!("connections refused: {refused}, since {open} are open (--connections-max)");
+            tracing::warn!(
+                "connections refused: {refused}, since {open} are open (--connections-max)"
+            );
         }
     }
 
@@ -190,7 +192,7 @@ impl Server {
             drained.as_mut().poll(cx).map(|drained| drained.is_ok())
         });
         if !in_time.await {
-            log::warn!("closing {} connections that did not drain", self.connections.count());
+            tracing::warn!("closing {} connections that did not drain", self.connections.count());
         }
     }
 }
@@ -199,7 +201,7 @@ impl Server {
 async fn serve_connection(stream: TcpStream, guard: ConnectionGuard, service: Rc<Service>) {
     let activity = &guard.activity;
     if let Err(error) = stream.set_nodelay(true) {
-        log::debug!("closing a new connection: {error}");
+        tracing::debug!("closing a new connection: {error}");
         return;
     }
     let stream = TrackedSocket::new(stream, Rc::clone(activity));
@@ -238,6 +240,6 @@ async fn serve_connection(stream: TcpStream, guard: ConnectionGuard, service: Rc
         connection.as_mut().poll(cx)
     });
     if let Err(error) = closed.await {
-        log::debug!("connection closed: {error}");
+        tracing::debug!("connection closed: {error}");
     }
 }

@@ -132,7 +132,7 @@ impl Metrics {
         }
         let mut text = Vec::new();
         if let Err(error) = TextEncoder::new().encode(&self.registry.gather(), &mut text) {
-            log::error!("cannot encode metrics: {error}");
+            tracing::error!("cannot encode metrics: {error}");
         }
         text
     }

@@ -204,7 +204,7 @@ impl Channel {
         let why = poll_fn(|cx| driver.turn(cx)).await;
         let mut state = driver.state.borrow_mut();
         if let Some(why) = &why {
-            log::warn!("{}: {why}", state.endpoint.address);
+            tracing::warn!("{}: {why}", state.endpoint.address);
         }
         let why = why.unwrap_or_else(|| "the node is no longer a member".to_owned());
         state.fail(&Failure::Lost { sent: false, why });

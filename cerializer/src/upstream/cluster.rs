@@ -194,7 +194,9 @@ impl Cluster {
             }
             match response.unwrap_or(Err(Failure::Timeout)) {
                 Ok(answer @ Answer::Topology(_)) => return Ok(answer),
-                Ok(answer) => log::warn!("{}: expected a topology, got {answer:?}", node.address()),
+                Ok(answer) => {
+                    tracing::warn!("{}: expected a topology, got {answer:?}", node.address())
+                }
                 Err(failure) => self.record_failure(&failure),
             }
             tried.push(node);
@@ -381,7 +383,7 @@ impl Cluster {
         };
         routing.leaders = topology.nodes.iter().map(leader).collect();
         for node in before.values() {
-            log::info!("{} is no longer a member", node.address());
+            tracing::info!("{} is no longer a member", node.address());
             node.retire();
         }
     }

@@ -128,9 +128,9 @@ impl Node {
         match Channel::connect(self.endpoint.clone()).await {
             Ok(channel) => {
                 if self.logged_errors.take().is_empty() {
-                    log::info!("connected to {}", self.address());
+                    tracing::info!("connected to {}", self.address());
                 } else {
-                    log::warn!("{} is reachable again", self.address());
+                    tracing::warn!("{} is reachable again", self.address());
                 }
                 if self.retired.get() {
                     channel.retire();
@@ -248,7 +248,7 @@ impl Node {
         let mut logged_errors = self.logged_errors.borrow_mut();
         if logged_errors.len() < LOGGED_ERRORS_MAX && !logged_errors.iter().any(|text| text == why)
         {
-            log::warn!("{}: {why}", self.address());
+            tracing::warn!("{}: {why}", self.address());
             logged_errors.push(why.to_owned());
         }
     }

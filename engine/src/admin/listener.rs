@@ -65,7 +65,7 @@ impl AdminHandle {
     pub fn stop(self) {
         drop(self.stop);
         if self.thread.join().is_err() {
-            log::error!("the admin listener panicked");
+            tracing::error!("the admin listener panicked");
         }
     }
 }
@@ -156,7 +156,7 @@ impl Context {
         drop(listener);
         let all_ended = async { while connections.join_next().await.is_some() {} };
         if tokio::time::timeout(self.limits.stop, all_ended).await.is_err() {
-            log::debug!("admin: closed connections that were still open at shutdown");
+            tracing::debug!("admin: closed connections that were still open at shutdown");
         }
     }
 
@@ -194,7 +194,7 @@ impl Context {
             connection.as_mut().poll(cx)
         });
         if let Err(error) = ended.await {
-            log::debug!("admin: a connection failed: {error}");
+            tracing::debug!("admin: a connection failed: {error}");
         }
     }
 }
@@ -209,7 +209,7 @@ async fn wait_for_stop(stopped: &mut watch::Receiver<()>) {
 fn refuse(stream: &TcpStream) {
     let detail = "too many connections: close some, or retry later";
     let result = stream.try_write(&encode_problem(StatusCode::SERVICE_UNAVAILABLE, detail));
-    log::debug!("admin: refused a connection ({result:?})");
+    tracing::debug!("admin: refused a connection ({result:?})");
 }
 
 /// Rate-limited warnings about connections, since clients control how often they occur.
@@ -225,7 +225,7 @@ impl RateLimitedLog {
 
     fn warn(&mut self, what: fmt::Arguments<'_>) {
         if self.limiter.allow(Moment(self.begun.elapsed().as_micros() as u64)) {
-            log::warn!("admin: {what}");
+            tracing::warn!("admin: {what}");
         }
     }
 }

@@ -37,7 +37,7 @@ impl DataDirectory {
         let path = std::path::absolute(path)?;
         let mut folder = FsDirectory::lock(&path)?;
         if let Some(caveat) = folder.file_system_warning() {
-            log::warn!("{} {caveat}", path.display());
+            tracing::warn!("{} {caveat}", path.display());
         }
         let names = folder.names()?;
         let opening = WalLoader::new(folder, &config.name)?;
@@ -57,16 +57,16 @@ impl DataDirectory {
 /// Logs that the directory has no WAL, and warns of entries in `names` that the operator may have
 /// expected to be loaded: a nested data directory, or an RDB file.
 fn log_empty_start(path: &Path, names: &[String]) {
-    log::info!("{} has no WAL yet: the node starts without keys", path.display());
+    tracing::info!("{} has no WAL yet: the node starts without keys", path.display());
     for entry in names.iter().map(|name| path.join(name)) {
         let shown = entry.to_string_lossy().escape_debug().to_string();
         if entry.join("node.copy").is_file() {
-            log::warn!(
+            tracing::warn!(
                 "{shown} contains a WAL, which is not loaded: to load it, pass that directory as \
                  --data-dir"
             );
         } else if entry.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb")) {
-            log::warn!("{shown} is not loaded: use `piccolo import` to load its keys");
+            tracing::warn!("{shown} is not loaded: use `piccolo import` to load its keys");
         }
     }
 }

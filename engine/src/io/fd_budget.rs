@@ -34,7 +34,7 @@ impl FdBudget {
     pub(super) fn raise_limit(clients_max: u32, shards: u16) -> Self {
         let limit =
             open_files::raise(required_limit(clients_max, shards)).unwrap_or_else(|refused| {
-                log::warn!("{refused}");
+                tracing::warn!("{refused}");
                 refused.allowed
             });
         Self::new(limit, shards)

@@ -89,7 +89,7 @@ impl FsDirectory {
                 }
                 Err(TryLockError::Error(error)) => return Err(error.into()),
                 Err(TryLockError::WouldBlock) if tried == 0 => {
-                    log::info!("{} is in use: waiting 10 s for it", path.display());
+                    tracing::info!("{} is in use: waiting 10 s for it", path.display());
                 }
                 Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_PAUSE),
             }
@@ -265,7 +265,7 @@ fn kind_of(error: &io::Error) -> ErrorKind {
 fn read_error(name: &str, error: &io::Error) -> io::Error {
     let named = io::Error::new(kind_of(error), format!("{name} cannot be read: {error}"));
     if named.kind() == ErrorKind::InvalidData {
-        log::warn!("{named}; check the disk");
+        tracing::warn!("{named}; check the disk");
     }
     named
 }

@@ -36,7 +36,7 @@ pub(super) fn read(path: &Path) -> Result<Keys, ServeError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     let keys = Keys::parse(text).map_err(|error| fault(describe_key_fault(error)))?;
     if let Some(warning) = permissions_warning(path, mode) {
-        log::warn!("{warning}");
+        tracing::warn!("{warning}");
     }
     Ok(keys)
 }

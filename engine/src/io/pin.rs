@@ -38,7 +38,7 @@ pub(super) fn pin(core: Option<CoreId>) {
     if let Some(core) = core
         && !core_affinity::set_for_current(core)
     {
-        log::warn!("cannot pin a shard to core {}; it runs unpinned", core.id);
+        tracing::warn!("cannot pin a shard to core {}; it runs unpinned", core.id);
     }
 }
 
@@ -95,7 +95,7 @@ impl AutoPinning {
     fn pin_all(&mut self) {
         let running = self.threads.iter().map(|thread| core_of(*thread)).collect::<Vec<_>>();
         let cores = assign_cores(&running, |core| self.cores.is_set(core));
-        log::debug!("pinning the shards, whose cores are uncontended: {cores:?}");
+        tracing::debug!("pinning the shards, whose cores are uncontended: {cores:?}");
         for (thread, core) in self.threads.iter().zip(cores) {
             let mut only = CpuSet::new();
             only.set(core);
@@ -104,7 +104,7 @@ impl AutoPinning {
     }
 
     fn unpin_all(&self) {
-        log::debug!("unpinning the shards, whose cores are contended");
+        tracing::debug!("unpinning the shards, whose cores are contended");
         for thread in &self.threads {
             set_affinity(*thread, &self.cores);
         }
@@ -113,7 +113,7 @@ impl AutoPinning {
 
 fn set_affinity(thread: Pid, cores: &CpuSet) {
     if let Err(error) = sched_setaffinity(Some(thread), cores) {
-        log::debug!("cannot set a shard's CPU affinity: {error}");
+        tracing::debug!("cannot set a shard's CPU affinity: {error}");
     }
 }
 

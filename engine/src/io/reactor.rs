@@ -308,7 +308,7 @@ impl Reactor {
             match action {
                 NodeAction::Send { to, datagram } => {
                     if let Err(error) = self.sockets.gossip.send_to(&datagram, to) {
-                        log::debug!("cannot send a datagram to {to}: {error}");
+                        tracing::debug!("cannot send a datagram to {to}: {error}");
                     }
                 }
                 NodeAction::Write(number, roster) => {
@@ -318,8 +318,8 @@ impl Reactor {
                 }
                 NodeAction::Resolve => self.resolver.start_lookup(),
                 NodeAction::Control(control) => self.broadcast_to_shards(&control),
-                NodeAction::Say(text) => log::info!("{text}"),
-                NodeAction::Warn(text) => log::warn!("{text}"),
+                NodeAction::Say(text) => tracing::info!("{text}"),
+                NodeAction::Warn(text) => tracing::warn!("{text}"),
                 NodeAction::Stop(stop) => {
                     self.broadcast_to_shards(&Control::EndClients);
                     self.stop.get_or_insert(stop);
@@ -354,7 +354,7 @@ impl Reactor {
 
     fn poll_stop(&mut self, now: Moment) -> Option<Stop> {
         if self.drain_until.is_some_and(|until| until <= now) && self.stop.is_none() {
-            log::info!("the shutdown timeout has expired (--drain)");
+            tracing::info!("the shutdown timeout has expired (--drain)");
             self.node.abandon(now);
             self.run_actions(now);
         }

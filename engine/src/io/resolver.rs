@@ -70,7 +70,7 @@ impl Resolver {
         });
         if let Err(error) = spawned {
             self.busy.store(false, Relaxed);
-            log::warn!("cannot start a thread to resolve the seeds: {error}");
+            tracing::warn!("cannot start a thread to resolve the seeds: {error}");
         }
     }
 

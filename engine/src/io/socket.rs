@@ -67,7 +67,7 @@ impl Socket {
         }
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
         if let Err(error) = set.and(options.set_tcp_keepalive(&keepalive)) {
-            log::debug!("cannot set a socket option: {error}");
+            tracing::debug!("cannot set a socket option: {error}");
         }
         Self {
             id,

@@ -153,7 +153,7 @@ impl WalWorker {
             let now = self.clock.now().moment;
             if now.since(last_logged) >= PROGRESS_LOG_INTERVAL {
                 last_logged = now;
-                log::info!("replaying the WAL: {:.0} %", 100.0 * gauges.read_ratio());
+                tracing::info!("replaying the WAL: {:.0} %", 100.0 * gauges.read_ratio());
             }
         }
         self.wait_until(|| {
@@ -167,9 +167,11 @@ impl WalWorker {
                 (opening.reader.bytes(), self.clock.now().moment.since(began).as_secs_f64());
             let (path, sync) = (settings.path.display(), settings.sync);
             gauges.bytes_read.set(bytes);
-            log::info!("{path}: replayed {bytes} bytes of WAL in {seconds:.1} s; --sync {sync}");
+            tracing::info!(
+                "{path}: replayed {bytes} bytes of WAL in {seconds:.1} s; --sync {sync}"
+            );
             if let torn @ 1.. = opening.reader.bytes_left() {
-                log::warn!(
+                tracing::warn!(
                     "ignored the last {torn} bytes of the WAL: the node stopped while writing them"
                 );
             }
@@ -201,7 +203,7 @@ impl WalWorker {
             if let Err(error) = writer.work(now, SharedCounters::checkpoint_bytes(&self.shared))
                 && error_limiter.allow(now.moment)
             {
-                log::error!(
+                tracing::error!(
                     "cannot write the WAL: {error}; writes are refused until a retry succeeds"
                 );
             }
@@ -233,18 +235,18 @@ impl WalWorker {
         gauges.rewriting.set(writer.is_rewriting().into());
         match (previous_fault, writer.fault()) {
             (None | Some(DiskFault::Failed | DiskFault::Exhausted), Some(DiskFault::Full)) => {
-                log::warn!(
+                tracing::warn!(
                     "the disk is full: its last {} bytes are reserved for a WAL rewrite; writes \
                      are refused until you free some space or delete keys",
                     report.free_bytes
                 );
             }
             (None, Some(_)) if report.lacks_segments => {
-                log::error!(
+                tracing::error!(
                     "WAL segments were deleted: do not stop the node until it accepts writes again"
                 );
             }
-            (Some(_), None) => log::info!("the disk accepts writes again"),
+            (Some(_), None) => tracing::info!("the disk accepts writes again"),
             _ => {}
         }
     }

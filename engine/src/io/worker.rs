@@ -232,7 +232,7 @@ impl Worker {
         let interest = Interest::READABLE | Interest::WRITABLE;
         let registered = self.poll.registry().register(socket.stream(), Token(index), interest);
         if let Err(error) = registered {
-            log::warn!("cannot register a connection for polling: {error}");
+            tracing::warn!("cannot register a connection for polling: {error}");
             return self.shard.lock().closed(connection_id);
         }
         if self.sockets.len() <= index {
@@ -302,19 +302,19 @@ impl Worker {
                     match TcpStream::connect(address) {
                         Ok(stream) => self.register_socket(connection_id, stream, true, true),
                         Err(error) => {
-                            log::debug!("cannot connect to {address}: {error}");
+                            tracing::debug!("cannot connect to {address}: {error}");
                             self.shard.lock().closed(connection_id);
                         }
                     }
                 }
                 Action::Close(connection_id) => self.deregister_socket(connection_id),
                 Action::Stop => {
-                    log::info!("a client sent SHUTDOWN");
+                    tracing::info!("a client sent SHUTDOWN");
                     if self.queues.requests.push(AdminRequest::Stop).is_err() {
-                        log::debug!("dropped a SHUTDOWN: the reactor's request queue is full");
+                        tracing::debug!("dropped a SHUTDOWN: the reactor's request queue is full");
                     }
                 }
-                Action::Warn(text) => log::warn!("{text}"),
+                Action::Warn(text) => tracing::warn!("{text}"),
             }
         }
         self.routes.append(&mut self.shard.lock().take_routes());
@@ -355,7 +355,7 @@ impl Worker {
         if let Some(socket) = entry.take_if(|socket| socket.id == connection_id) {
             let mut socket = socket;
             if let Err(error) = self.poll.registry().deregister(socket.stream()) {
-                log::debug!("cannot deregister a connection: {error}");
+                tracing::debug!("cannot deregister a connection: {error}");
             }
         }
     }

@@ -71,7 +71,7 @@ impl Reactor {
             _ => {}
         }
         if limiter.allow(now) {
-            log::warn!("cannot accept a connection: {error} (see `ulimit -n`)");
+            tracing::warn!("cannot accept a connection: {error} (see `ulimit -n`)");
         }
         Retry::Later
     }

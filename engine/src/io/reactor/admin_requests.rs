@@ -26,7 +26,7 @@ impl Reactor {
     pub(super) fn handle_sighup(&mut self) {
         self.signals.clear_hangups();
         let Some(file) = &self.key_file else {
-            log::info!(
+            tracing::info!(
                 "SIGHUP: there is no --cluster-key to reload; use SIGTERM to stop this node"
             );
             return;
@@ -34,18 +34,20 @@ impl Reactor {
         match key_file::read(file) {
             Ok(keys) => {
                 let description = key_file::describe(&keys);
-                log::info!("reloaded the cluster keys from {}: {description}", file.display());
+                tracing::info!("reloaded the cluster keys from {}: {description}", file.display());
                 self.fingerprints = keys.fingerprints();
                 self.node.set_keys(keys);
             }
-            Err(error) => log::warn!("the cluster keys are unchanged: {error}"),
+            Err(error) => tracing::warn!("the cluster keys are unchanged: {error}"),
         }
     }
 
     /// Migrates all slots to other nodes, without a time limit.
     fn begin_to_leave(&mut self, now: Moment) {
         if !self.node.leaving() {
-            log::info!("leaving the cluster: this node serves until other members hold its slots");
+            tracing::info!(
+                "leaving the cluster: this node serves until other members hold its slots"
+            );
         }
         self.node.leave(now, false);
     }
@@ -57,7 +59,7 @@ impl Reactor {
             self.node.leave(now, true);
         }
         if self.drain_until.is_some() || self.drain.is_zero() {
-            log::warn!("stopping at once");
+            tracing::warn!("stopping at once");
             self.node.abandon(now);
             self.run_actions(now);
             self.stop = Some(Stop::Left);
@@ -67,13 +69,17 @@ impl Reactor {
         let seconds = self.drain.as_secs();
         let is_alone = self.node.members().count() == 1;
         if is_alone && self.queues.wal.is_some() {
-            log::info!("stopping once all writes are on disk");
+            tracing::info!("stopping once all writes are on disk");
         } else if is_alone {
-            log::info!("stopping: this node has no data directory, and no other node has its keys");
+            tracing::info!(
+                "stopping: this node has no data directory, and no other node has its keys"
+            );
         } else if was_leaving {
-            log::info!("stopping during a leave: slot migration continues for at most {seconds} s");
+            tracing::info!(
+                "stopping during a leave: slot migration continues for at most {seconds} s"
+            );
         } else {
-            log::info!(
+            tracing::info!(
                 "stopping for a restart: other nodes take over its slots within {seconds} s"
             );
         }
@@ -101,8 +107,8 @@ impl Reactor {
 
     fn remove(&mut self, now: Moment, name: &str) {
         match self.node.remove(now, name) {
-            Ok(()) => log::info!("{name} was removed permanently by an operator"),
-            Err(why) => log::warn!("cannot remove {name}: {why}"),
+            Ok(()) => tracing::info!("{name} was removed permanently by an operator"),
+            Err(why) => tracing::warn!("cannot remove {name}: {why}"),
         }
     }
 }

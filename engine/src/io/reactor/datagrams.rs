@@ -37,18 +37,18 @@ impl Reactor {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
                 // The OS reports here that an earlier datagram was undeliverable.
-                Err(error) => log::debug!("cannot receive a datagram: {error}"),
+                Err(error) => tracing::debug!("cannot receive a datagram: {error}"),
             }
         }
         true
     }
 
     fn log_rejected_datagram(&mut self, now: Moment, from: SocketAddr, reject: &Reject) {
-        log::debug!("dropped a datagram from {from}: {reject}");
+        tracing::debug!("dropped a datagram from {from}: {reject}");
         let in_cluster = self.node.cluster().is_some();
         let own_state = OwnState { has_key: self.key_file.is_some(), in_cluster };
         if let Some(text) = self.auth_warnings.warning_for(now, from, reject, own_state) {
-            log::warn!("{text}");
+            tracing::warn!("{text}");
         }
     }
 }
