@@ -32,6 +32,8 @@ mod task_queue;
 mod task_runner;
 pub(crate) mod topology;
 
+use std::time::Duration;
+
 use piccolo_schema::time::Moment;
 
 use crate::shard::context::Context;
@@ -53,6 +55,9 @@ use task_queue::TaskQueue;
 /// Bytes of input that are buffered for a waiting client, unless a single command is longer.
 const INPUT_BYTES_WAITING_MAX: usize = 1 << 20;
 
+/// Time between two checks for unused capacity: long, so that steady load seldom reallocates.
+const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The clients of one shard.
 #[derive(Debug)]
 pub(crate) struct Clients {
@@ -65,6 +70,8 @@ pub(crate) struct Clients {
     pause: Option<ClientPause>,
     /// Native clients with batched replies that are not written yet.
     natives_to_write: Vec<ConnectionId>,
+    /// When unused capacity was last freed.
+    shrunk_at: Moment,
 }
 
 impl Clients {
@@ -78,6 +85,7 @@ impl Clients {
             corks: Corks::default(),
             pause: None,
             natives_to_write: Vec::new(),
+            shrunk_at: context.now.moment,
         }
     }
 
@@ -274,6 +282,12 @@ impl Clients {
         let blocked = self.connections.iter().filter(|connection| connection.is_blocked()).count();
         env.context.published().info().blocked.set(blocked as u64);
         self.check_slow_uploads(env);
+        let now = env.context.now.moment;
+        if now.since(self.shrunk_at) >= SHRINK_INTERVAL {
+            self.shrunk_at = now;
+            self.requests.shrink();
+            self.tasks.shrink();
+        }
         self.enforce_budget(slots, env);
     }
 

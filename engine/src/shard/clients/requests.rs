@@ -28,6 +28,9 @@ const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// Time between two scans for overdue requests.
 const OVERDUE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The capacity, in requests or task events, that a shard keeps however few are in use.
+pub(super) const CAPACITY_KEPT: usize = 16 << 10;
+
 /// A request sent for a client. It is kept until it is answered, because it may need a retry at
 /// another destination.
 #[derive(Debug)]
@@ -242,6 +245,14 @@ impl Requests {
         self.slab.len()
     }
 
+    /// Frees the capacity that a burst of requests left behind. Ids are indexes, so the table keeps
+    /// its capacity up to the last unanswered request.
+    pub(super) fn shrink(&mut self) {
+        if self.slab.capacity() > CAPACITY_KEPT.max(4 * self.slab.len()) {
+            self.slab.shrink_to_fit();
+        }
+    }
+
     /// When the next retry or scan for overdue requests is due.
     pub(crate) fn deadline(&self) -> Moment {
         let parked = self.parked.values().map(|parked| parked.at).min().unwrap_or(Moment::NEVER);
@@ -337,7 +348,7 @@ mod tests {
     use crate::shard::mesh::answers::Answer;
     use crate::shard::task;
     use crate::shard::task::SlotRequest;
-    use crate::shard::testing::{connection_ids, single_shard, work};
+    use crate::shard::testing::{connect, connection_ids, exchange, pair, single_shard, work};
 
     fn request(slot: Slot) -> PendingRequest {
         let head = WorkHeader { slot, ..work(b"", RequestKind::Command, b"").head };
@@ -347,6 +358,25 @@ mod tests {
 
     fn dummy_reply_to() -> ReplyTo {
         ReplyTo { connection_id: connection_ids(1)[0], reply_seq: 0, part: 0 }
+    }
+
+    #[test]
+    fn the_memory_of_a_burst_of_forwarded_requests_is_freed() {
+        let mut shards = pair(Now::default());
+        let get = |key: usize| task::command(&[b"GET", key.to_string().as_bytes()]);
+        let gets: Vec<u8> = (0..4000).flat_map(get).collect();
+        while shards[0].clients.requests.len() <= 2 * CAPACITY_KEPT {
+            let client = connect(&mut shards[0]);
+            shards[0].received(client, &gets);
+            shards[0].turn();
+        }
+        while !shards[0].clients.requests.is_idle() {
+            exchange(&mut shards);
+        }
+        let moment = Now::default().moment + super::super::SHRINK_INTERVAL;
+        shards[0].set_now(Now { moment, ..Now::default() });
+        exchange(&mut shards);
+        assert!(shards[0].clients.requests.slab.capacity() <= CAPACITY_KEPT);
     }
 
     /// Request ids wrap around; sequence numbers do not.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use slab::Slab;
 
 use super::reply_order::{ReplyOrder, ReplyState, ReplyTo};
+use super::requests::CAPACITY_KEPT;
 use crate::shard::task::Task;
 use crate::shard::transport::ConnectionId;
 
@@ -37,6 +38,12 @@ impl TaskQueue {
         if !self.yielded.is_empty() {
             self.events.extend(self.yielded.drain(..));
         }
+    }
+
+    /// Frees the capacity that a burst of events left behind.
+    pub(super) fn shrink(&mut self) {
+        self.events.shrink_to(CAPACITY_KEPT.max(2 * self.events.len()));
+        self.yielded.shrink_to(CAPACITY_KEPT.max(2 * self.yielded.len()));
     }
 
     /// Keeps the writing tasks of a client that has disconnected.
