@@ -168,7 +168,7 @@ stage_valgrind() {
 stage simulator wide cpu "whole clusters under virtual time, with 256 slots"
 stage_simulator() {
   # Cargo builds the `sim` program along with any test of its package.
-  cargo test --locked --config profile.test.package.piccolo-engine.opt-level=1 \
+  cargo test --locked --config tests/sim/optimized.toml \
     --features few-slots --test simulated --test replicated --test operating -- --include-ignored
   "$target/debug/sim" slots --seeds 48
 }

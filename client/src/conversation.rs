@@ -504,8 +504,9 @@ fn check_length(what: &'static str, bytes: usize, max: usize) -> Result<(), Unas
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use piccolo_schema::kv::{Condition, Expiry, GetKind, Refusal, Welcome};
+
+    use super::*;
     use proptest::prelude::*;
 
     fn welcome() -> Vec<u8> {

@@ -66,8 +66,9 @@ impl Ring {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use piccolo_schema::kv::Range;
+
+    use super::*;
 
     #[test]
     fn the_last_topology_determines_the_slot_leaders() {

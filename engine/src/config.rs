@@ -27,11 +27,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use log::LevelFilter;
+use piccolo_core::shard::{Acks, MigrationBudget};
 use piccolo_schema::limits::VOTERS_MAX;
-
-use crate::disk::DiskSettings;
-use crate::shard::{Acks, MigrationBudget};
-use crate::store::Policy;
+use piccolo_store::Policy;
+use piccolo_wal::DiskSettings;
 
 pub use error::ConfigError;
 pub use flags::{ServeFlags, Settings};

@@ -37,16 +37,16 @@ pub(crate) use fs_directory::FsDirectory;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
+use piccolo_core::node::Persistence;
+use piccolo_core::shard::ScriptTime;
+use piccolo_core::shard::{Control, ListenerSettings, Shard, ShardConfig, SharedCounters};
 use piccolo_gossip::Keys;
+use piccolo_resp::parse::Limits;
 use piccolo_schema::ids::NodeId;
 use rustix::thread::gettid;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{Config, Start};
-use crate::node::Persistence;
-use crate::resp::parse::Limits;
-use crate::shard::ScriptTime;
-use crate::shard::{Control, ListenerSettings, Shard, ShardConfig, SharedCounters};
 use clock::Clock;
 use data_directory::DataDirectory;
 use doorbell::Doorbell;

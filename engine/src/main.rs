@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
-use piccolo_engine::allocator::Allocator;
 use piccolo_engine::cli::{self, Cli, CliError, Command, dev, terminal};
 use piccolo_engine::config::{Config, ServeFlags};
 use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
 use piccolo_program::{logger, variables};
+use piccolo_store::allocator::Allocator;
 
 const PROGRAM: &str = "piccolo";
 

@@ -238,12 +238,13 @@ impl Gossip {
 
 #[cfg(test)]
 mod tests {
+    use piccolo_schema::ids::ClusterId;
+
     use super::*;
     use crate::member::Member;
     use crate::member::tests::{bootstrap_node, member, single_node_cluster};
     use crate::message::{Join, Refusal};
     use crate::wire::encode_fitting;
-    use piccolo_schema::ids::ClusterId;
 
     /// Such a message carries updates too, and the updates of a rejected message must not apply.
     #[test]

@@ -196,8 +196,9 @@ pub(crate) fn is_reachable(address: SocketAddr) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::*;
     use piccolo_schema::ids::ClusterId;
+
+    use super::*;
 
     pub(crate) fn member(name: &str, id: u128) -> Member {
         let address = SocketAddr::from(([10, 0, 0, id as u8], 7380));

@@ -468,12 +468,13 @@ impl From<capnp::NotInSchema> for Malformed {
 
 #[cfg(test)]
 mod tests {
+    use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
+
     use super::*;
     use crate::auth::AUTH_BYTES;
     use crate::config::DATAGRAM_BYTES_MIN;
     use crate::member::tests::member;
     use crate::report::tests::full_report;
-    use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
 
     fn message(body: Body, updates: Vec<Member>) -> Message {
         let (cluster, from, to) = (ClusterId(u128::MAX - 1), NodeId(7 << 100), NodeId(3));

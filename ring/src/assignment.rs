@@ -1,8 +1,9 @@
 //! Assigns every slot to members by walking the hash ring, with a cap on each member's load.
 
+use piccolo_schema::ids::Slot;
+
 use crate::share::{self, WeightedNode};
 use crate::token::Ring;
-use piccolo_schema::ids::Slot;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;

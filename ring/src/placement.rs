@@ -1,10 +1,11 @@
 //! Slot placement by consistent hashing with bounded loads: a pure function of the members' names,
 //! weights and zones.
 
+use piccolo_schema::ids::{NodeId, Slot};
+
 use crate::assignment::{self, Member};
 use crate::stable_hash::StableHash;
 use crate::token::TOKENS_PER_WEIGHT;
-use piccolo_schema::ids::{NodeId, Slot};
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -94,3 +94,11 @@ impl Poll {
         self.filter_step(step)
     }
 }
+
+impl crate::long_value::LongValue {
+    #[deprecated = "renamed to `charged_bytes`"]
+    #[doc(hidden)]
+    pub fn own_bytes(&self) -> usize {
+        self.charged_bytes()
+    }
+}

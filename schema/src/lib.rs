@@ -3,6 +3,8 @@
 //! * [`ids`]: the identifiers on the wire: node, cluster, slot, era, term, version.
 //! * [`time`]: monotonic time and wall-clock time, always passed in.
 //! * [`key_slot`]: which slot a key belongs to.
+//! * [`key`], [`long_value`], [`lender`]: keys and values as they pass from a protocol to the store
+//!   without a copy.
 //! * [`database`]: the numbered key spaces.
 //! * [`collection`]: the collection types, and how clients read and write them in chunks.
 //! * [`limits`]: the size limits of everything on the wire.
@@ -25,10 +27,13 @@ mod deprecated;
 pub mod features;
 pub mod framing;
 pub mod ids;
+pub mod key;
 pub mod key_slot;
 pub mod kv;
+pub mod lender;
 pub mod limits;
 pub mod link;
+pub mod long_value;
 pub mod slot_message;
 pub mod time;
 pub mod watch;

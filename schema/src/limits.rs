@@ -11,6 +11,10 @@ pub const META_BYTES_MAX: usize = 255;
 /// The maximum value length, unless configured lower.
 pub const VALUE_BYTES_MAX: usize = 64 << 20;
 
+/// Values of at least this size are stored out of line and shared by reference, so that neither
+/// writers nor readers copy them. Copying this much takes about 25 us.
+pub const LONG_VALUE_BYTES_MIN: usize = 256 << 10;
+
 /// The maximum size of a command: the largest value, the largest key, and room for names.
 pub const COMMAND_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 

@@ -14,7 +14,6 @@ mod nesting;
 mod number;
 mod reply;
 mod run;
-mod shortest;
 #[cfg(test)]
 mod tests;
 
@@ -23,7 +22,6 @@ pub use header::Header;
 pub use luau::MEMORY_BYTES_MAX;
 pub use machine::{Input, Machine, STACK_BYTES, Script, TEXT_BYTES_MAX};
 pub use run::Host;
-pub use shortest::Shortest;
 
 /// A script's SHA-1 in lowercase hexadecimal, as `EVALSHA` takes it.
 pub fn sha1_hex(text: &[u8]) -> String {

@@ -3,10 +3,11 @@
 
 use std::ffi::CStr;
 
+use piccolo_resp::double::Shortest;
+
 use crate::luau::{HEAP_BYTES_MAX, Stack, Value};
 use crate::number::{parse_leading_number, truncated};
 use crate::run::{DEPTH_MAX, NativeError, Run};
-use crate::shortest::Shortest;
 
 /// Pushes a table with one field.
 pub(crate) fn push_tagged(stack: &mut Stack, tag: &str, value: Value<'_>) {

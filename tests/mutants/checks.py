@@ -40,7 +40,7 @@ def model(world: str = "") -> Check:
 
 def simulator(seeds: int) -> Check:
     """Whole clusters in the simulator."""
-    optimized = ("--config", "profile.test.package.piccolo-engine.opt-level=1")
+    optimized = ("--config", "tests/sim/optimized.toml")
     target = (
         *optimized,
         "--profile",
@@ -61,7 +61,7 @@ def simulator(seeds: int) -> Check:
 
 def replicated(test_filter: str) -> Check:
     """The scripted simulations of replicated clusters whose names contain `test_filter`."""
-    optimized = ("--config", "profile.test.package.piccolo-engine.opt-level=1")
+    optimized = ("--config", "tests/sim/optimized.toml")
     target = ("test", *optimized, "--features", "piccolo-sim/few-slots", "--test", "replicated")
     return Check(
         name=f"replicated {test_filter}",
@@ -75,4 +75,4 @@ def fallbacks(file: str) -> list[Check]:
     """What runs, in this order, if a mutant of `file` survives the check that it names."""
     if file.startswith("ring/"):
         return [unit("ring", "group::"), model()]
-    return [unit("engine", ""), simulator(200)]
+    return [unit(file.split("/")[1], ""), simulator(200)]

@@ -20,15 +20,15 @@ class Mutant:
 
 GROUP = "ring/src/group/"
 MODEL = "ring/tests/model/"
-SHARD = "engine/src/shard/"
-STORE = "engine/src/store/"
+SHARD = "engine/core/src/shard/"
+STORE = "engine/store/src/"
 
 GROUP_TESTS = unit("ring", "group::")
 SIMULATOR = simulator(32)
 
 
 def ordering(test: str) -> Check:
-    return unit("engine", f"shard::tests::ordering::{test}")
+    return unit("core", f"shard::tests::ordering::{test}")
 
 
 CONSENSUS = [
@@ -129,7 +129,7 @@ CONSENSUS = [
     Mutant("a returning voter acknowledges for its placeholder", GROUP + "placeholder.rs",
            "if self.reservation != Reservation::Proposed {", "if false {",
            unit("ring", "group::tests::placeholder")),
-    Mutant("a second successor takes the same vote", "engine/src/node/view.rs",
+    Mutant("a second successor takes the same vote", "engine/core/src/node/view.rs",
            "next.follows(*id) || !has_wal(*next)", "next.follows(*id) || has_wal(*next) || true",
            replicated("a_reserved_vote_is_not_used_again")),
     Mutant("the model answers from uncommitted state", MODEL + "replica.rs",
@@ -157,29 +157,29 @@ DURABILITY = [
            "while let Some((requester, reply)) = self.pending_replies"
            ".pop_committed(&mut self.local_slots[slot_index].pending_replies, all) { "
            "env.reply(requester, &reply);",
-           unit("engine", "shard::tests::deposed")),
+           unit("core", "shard::tests::deposed")),
     Mutant("a write does not wait for an absent second voter", SHARD + "slots/second_voter.rs",
            "let waits = self.safeguards.needs_two_voters", "let waits = false",
            replicated("a_founder_that_is_cut_off_acknowledges_no_write")),
-    Mutant("serve an expired entry", "engine/src/keyspace.rs",
+    Mutant("serve an expired entry", "engine/store/src/keyspace.rs",
            "entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now)",
            "entry.and_then(|entry| entry.expires).is_some_and(|at| at.0 == 0)",
-           unit("engine", "a_fast_path_get_matches_the_internal_command")),
+           unit("core", "a_fast_path_get_matches_the_internal_command")),
     Mutant("retry a write whose outcome is unknown", SHARD + "clients/forwarding.rs",
            "last_reads.contains(&id) && !self", "!self",
-           unit("engine", "a_read_is_not_retried_past_a_write")),
+           unit("core", "a_read_is_not_retried_past_a_write")),
     Mutant("retry a read past a later write", SHARD + "clients/requests.rs",
            "request.seq > *last", "request.seq != *last",
-           unit("engine", "a_read_is_not_retried_past_a_write")),
+           unit("core", "a_read_is_not_retried_past_a_write")),
     Mutant("recover a slot before all members answer", SHARD + "maintenance/recovery_poll.rs",
            "Verdict::Recover if is_complete", "Verdict::Recover",
            SIMULATOR),
     Mutant("recover a slot from any replica", SHARD + "maintenance/recovery_poll/verdict.rs",
            "(*held, tie_breaker(slot, *node))", "(held.role, tie_breaker(slot, *node))",
-           unit("engine", "recovery_poll::")),
+           unit("core", "recovery_poll::")),
     Mutant("reply before the leader's fsync", SHARD + "slots/acknowledgement.rs",
            "(is_uncommitted || is_unsynced)", "(is_uncommitted || is_unsynced && false)",
-           unit("engine", "with_sync_always_no_client_sees")),
+           unit("core", "with_sync_always_no_client_sees")),
 ]
 
 ORDERING = [
@@ -267,11 +267,11 @@ COLLECTIONS = [
     Mutant("insert at the wrong index of a large list", STORE + "collection/large.rs",
            "elements.location(index), false,",
            "elements.location(index - usize::from(index == 7)), false,",
-           unit("engine", "store::collection::")),
+           unit("store", "collection::")),
     Mutant("a field of a large hash keeps its old value", STORE + "collection/large.rs",
            "(replaces, Some(new)) =>",
            "(true, Some(_)) if self.kind == Kind::Hash => {} (replaces, Some(new)) =>",
-           unit("engine", "store::collection::")),
+           unit("store", "collection::")),
 ]
 
 MUTANTS = CONSENSUS + DURABILITY + ORDERING + COLLECTIONS

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use piccolo_engine::shard::SlotProbe;
+use piccolo_core::shard::SlotProbe;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;

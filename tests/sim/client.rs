@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_engine::shard::ListenerKind;
+use piccolo_core::shard::ListenerKind;
 use piccolo_schema::time::Moment;
 
 use crate::cluster::{PEER_PORT, host_at};

@@ -1,11 +1,11 @@
 //! The simulated disk of each host, and the WAL writer thread of each process.
 
-use piccolo_engine::disk::simulated::Disk;
-use piccolo_engine::disk::{DiskSettings, DiskStatus, SyncPolicy, WalLoader, Writer};
-use piccolo_engine::node::Persistence;
-use piccolo_engine::shard::SharedCounters;
+use piccolo_core::node::Persistence;
+use piccolo_core::shard::SharedCounters;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
+use piccolo_wal::simulated::Disk;
+use piccolo_wal::{DiskSettings, DiskStatus, SyncPolicy, WalLoader, Writer};
 use rand::RngExt;
 
 use crate::cluster::Instance;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_engine::shard::ConnectionId;
+use piccolo_core::shard::ConnectionId;
 use piccolo_schema::time::Moment;
 
 use crate::conditions::NetworkConditions;

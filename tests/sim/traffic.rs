@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use piccolo_engine::shard::ListenerKind;
+use piccolo_core::shard::ListenerKind;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 

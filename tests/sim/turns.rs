@@ -1,6 +1,6 @@
 //! Simulated shard threads: delivers a shard's input, runs a turn, and sends its output.
 
-use piccolo_engine::shard::{Action, Control, Sibling, Siblings};
+use piccolo_core::shard::{Action, Control, Sibling, Siblings};
 
 use crate::cluster::{ShardThread, host_at};
 use crate::network::End;

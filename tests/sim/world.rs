@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_engine::node::{NodeAction, Stop};
-use piccolo_engine::shard::Control;
+use piccolo_core::node::{NodeAction, Stop};
+use piccolo_core::shard::Control;
 use piccolo_gossip::Keys;
 use piccolo_schema::time::Moment;
 

@@ -21,39 +21,28 @@ const LINE_COLUMNS_MAX: usize = 100;
 /// Pages generated from the code, with one line per listed item.
 const GENERATED_PAGES: &[&str] = &["docs/guide/commands.md"];
 
-/// The allowed dependencies between workspace crates, as in `docs/architecture.md`.
-const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("piccolo-schema", &[]),
-    ("piccolo-ring", &["piccolo-schema"]),
-    ("piccolo-gossip", &["piccolo-schema"]),
-    ("piccolo-client", &["piccolo-schema"]),
-    ("piccolo-program", &[]),
-    ("piccolo-script", &[]),
-    (
-        "piccolo-engine",
-        &["piccolo-script", "piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-program"],
-    ),
-    ("piccolo-cerializer", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
-    ("piccolo-loadgen", &["piccolo-schema", "piccolo-client", "piccolo-program"]),
-    ("piccolo-sim", &["piccolo-schema", "piccolo-ring", "piccolo-gossip", "piccolo-engine"]),
-    (
-        "piccolo-tests",
-        &[
-            "piccolo-sim",
-            "piccolo-schema",
-            "piccolo-ring",
-            "piccolo-gossip",
-            "piccolo-script",
-            "piccolo-client",
-            "piccolo-engine",
-        ],
-    ),
-    ("piccolo-loom", &[]),
-    ("piccolo-rust-clients", &[]),
-    ("piccolo-bench", &["piccolo-schema", "piccolo-engine"]),
+/// The allowed dependencies between the product's crates, as in `docs/architecture.md`, without the
+/// prefix `piccolo-`.
+const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
+    ("schema", ""),
+    ("program", ""),
+    ("ring", "schema"),
+    ("gossip", "schema"),
+    ("client", "schema"),
+    ("text", "schema"),
+    ("resp", "schema"),
+    ("rdb", "schema"),
+    ("script", "resp"),
+    ("store", "schema ring"),
+    ("wal", "schema ring gossip store"),
+    ("command", "schema ring text resp script store"),
+    ("core", "schema ring gossip text resp store wal command"),
+    ("engine", "schema program ring gossip text resp rdb script store wal command core"),
+    ("cerializer", "schema program client resp"),
+    ("loadgen", "schema program client resp"),
 ];
 
-/// The layers of `engine/src/shard`, top first. A module may only use modules of a lower layer.
+/// The layers of `engine/core/src/shard`, top first. A module may only use modules of a lower layer.
 const SHARD_LAYERS: &[&[&str]] = &[
     &["turn"],
     &["inbound", "probe"],
@@ -69,31 +58,27 @@ const SHARD_LAYERS: &[&[&str]] = &[
 
 /// The only files that may contain `unsafe`. Each has a single purpose.
 const UNSAFE_FILES: &[&str] = &[
-    "engine/src/allocator.rs",
-    "engine/src/store/buckets.rs",
-    "engine/src/store/prefetch.rs",
-    "engine/src/store/raw.rs",
+    "engine/store/src/allocator.rs",
+    "engine/store/src/buckets.rs",
+    "engine/store/src/prefetch.rs",
+    "engine/store/src/raw.rs",
     "script/src/luau/stack.rs",
     "script/src/luau/state.rs",
 ];
 
-/// The sans-IO code: no clock, no socket, no thread. The rest of `engine` is its driver.
+/// The folders of the sans-IO crates: no clock, no socket, no thread.
 const PURE: &[&str] = &[
-    "schema/src/",
-    "ring/src/",
-    "gossip/src/",
-    "script/src/",
-    "engine/src/store",
-    "engine/src/rdb",
-    "engine/src/resp",
-    "engine/src/command",
-    "engine/src/disk",
-    "engine/src/stats",
-    "engine/src/shard",
-    "engine/src/slot_set.rs",
-    "engine/src/node",
-    "engine/src/lease",
-    "engine/src/keyspace",
+    "schema",
+    "ring",
+    "gossip",
+    "script",
+    "engine/text",
+    "engine/resp",
+    "engine/rdb",
+    "engine/store",
+    "engine/wal",
+    "engine/command",
+    "engine/core",
 ];
 
 /// Names that sans-IO code must not use.
@@ -121,19 +106,19 @@ const IMPURE: &[&str] = &[
 fn crates_have_only_the_allowed_dependencies() {
     let metadata = cargo_metadata();
     let mut findings = String::new();
-    for package in metadata["packages"].as_array().unwrap() {
-        let name = package["name"].as_str().unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    // The packages of tests and benchmarks are not published, and may use any crate.
+    for package in packages.iter().filter(|package| package["publish"].is_null()) {
+        let name = package["name"].as_str().unwrap().trim_start_matches("piccolo-");
         let Some((_, allowed)) = ALLOWED_DEPENDENCIES.iter().find(|(package, _)| *package == name)
         else {
-            writeln!(findings, "{name}: not in ARROWS; say there whom it may depend on").unwrap();
+            writeln!(findings, "{name}: add it to ALLOWED_DEPENDENCIES").unwrap();
             continue;
         };
         for dependency in package["dependencies"].as_array().unwrap() {
-            let dependency_name = dependency["name"].as_str().unwrap();
-            let inside = dependency["path"].is_string();
-            if inside && !allowed.contains(&dependency_name) {
-                writeln!(findings, "{name} -> {dependency_name}: this arrow does not exist")
-                    .unwrap();
+            let used = dependency["name"].as_str().unwrap().trim_start_matches("piccolo-");
+            if dependency["path"].is_string() && !allowed.split(' ').any(|name| name == used) {
+                writeln!(findings, "{name} may not depend on {used}").unwrap();
             }
         }
     }
@@ -144,11 +129,13 @@ fn crates_have_only_the_allowed_dependencies() {
 fn pure_crates_depend_on_nothing_that_does_io() {
     let metadata = cargo_metadata();
     let driver = ["mio", "socket2", "tokio", "hyper", "hyper-util", "core_affinity", "signal-hook"];
-    let pure = ["piccolo-schema", "piccolo-ring", "piccolo-gossip"];
+    let pure =
+        PURE.iter().map(|folder| format!("piccolo-{}", folder.trim_start_matches("engine/")));
+    let pure: Vec<String> = pure.collect();
     let mut seen = 0;
     for package in metadata["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
-        if !pure.contains(&name) {
+        if !pure.iter().any(|pure| pure == name) {
             continue;
         }
         seen += 1;
@@ -167,13 +154,13 @@ fn pure_crates_depend_on_nothing_that_does_io() {
 fn shard_modules_use_only_lower_layers() {
     let layer = |name: &str| SHARD_LAYERS.iter().position(|layer| layer.contains(&name));
     let mut files = product_files();
-    files.retain(|file| file.path.starts_with("engine/src/shard/") && !file.is_test());
-    assert!(files.len() > 50, "the shard lies elsewhere");
+    files.retain(|file| file.path.starts_with("engine/core/src/shard/") && !file.is_test());
+    assert!(files.len() > 50, "the files of the shard have moved");
     report(&files, |path, text| {
-        let inside = path.trim_start_matches("engine/src/shard/");
+        let inside = path.trim_start_matches("engine/core/src/shard/");
         let own = first_word(inside);
         if layer(own).is_none() {
-            return vec![(1, format!("{own}: say in SHARD_FLOORS where it stands"))];
+            return vec![(1, format!("{own}: add it to SHARD_LAYERS"))];
         }
         let super_prefix = "super::".repeat(inside.split('/').count());
         let is_above = |name: &&str| *name != own && layer(name) <= layer(own);
@@ -190,8 +177,11 @@ fn shard_modules_use_only_lower_layers() {
 
 #[test]
 fn methods_of_shard_are_defined_in_two_files() {
-    let allowed_files =
-        ["engine/src/shard.rs", "engine/src/shard/turn.rs", "engine/src/deprecated.rs"];
+    let allowed_files = [
+        "engine/core/src/shard.rs",
+        "engine/core/src/shard/turn.rs",
+        "engine/core/src/deprecated.rs",
+    ];
     report(&product_files(), |path, text| {
         code_lines(text)
             .filter(|(_, line)| {
@@ -286,7 +276,8 @@ fn only_the_listed_files_contain_unsafe_code() {
 fn pure_code_does_no_io() {
     let pure: Vec<TrackedFile> = product_files()
         .into_iter()
-        .filter(|file| PURE.iter().any(|start| file.path.starts_with(start)) && !file.is_test())
+        .filter(|file| PURE.iter().any(|folder| file.path.starts_with(&format!("{folder}/src/"))))
+        .filter(|file| !file.is_test())
         .collect();
     assert!(pure.len() > 10, "the list PURE no longer matches the tree");
     report(&pure, |_, text| {
@@ -303,9 +294,7 @@ fn pure_code_does_no_io() {
 fn only_the_io_module_uses_mio() {
     let elsewhere: Vec<TrackedFile> = product_files()
         .into_iter()
-        .filter(|file| {
-            file.path.starts_with("engine/src/") && !file.path.starts_with("engine/src/io")
-        })
+        .filter(|file| file.path.starts_with("engine/") && !file.path.starts_with("engine/src/io"))
         .collect();
     report(&elsewhere, |_, text| {
         code_lines(text)

@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use piccolo_engine::disk::{DiskSettings, DiskStatus, SyncPolicy};
-use piccolo_engine::shard::{ConnectionId, Control, ListenerKind, Shard, ShardConfig};
+use piccolo_core::shard::{ConnectionId, Control, ListenerKind, Shard, ShardConfig};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
+use piccolo_wal::{DiskSettings, DiskStatus, SyncPolicy};
 
 /// A single-node, single-shard cluster with one client. Its seeds are fixed, so the same input
 /// costs the same instructions.

@@ -9,9 +9,9 @@
 mod driven;
 
 use driven::{BenchShard, write_command};
-use piccolo_engine::allocator::Allocator;
-use piccolo_engine::disk::SyncPolicy;
 use piccolo_schema::ids::Slot;
+use piccolo_store::allocator::Allocator;
+use piccolo_wal::SyncPolicy;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;

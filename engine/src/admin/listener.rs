@@ -16,6 +16,7 @@ use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use piccolo_schema::time::Moment;
+use piccolo_text::log_limiter::LogLimiter;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,7 +30,6 @@ use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
 use super::routes;
 use super::view::View;
-use crate::log_limiter::LogLimiter;
 
 /// Maximum size of a request head. It fits a key of 10 KiB with every byte percent-encoded.
 const HEAD_BYTES_MAX: usize = 32 << 10;

@@ -17,12 +17,12 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use hyper::StatusCode;
+use piccolo_core::shard::SharedCounters;
+use piccolo_core::stats::slowlog::{SHOWN_MAX, SlowEntry};
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
 use super::reply::{self, Reply};
 use super::view::View;
-use crate::shard::SharedCounters;
-use crate::stats::slowlog::{SHOWN_MAX, SlowEntry};
 use collector::NodeCollector;
 use process::ProcessCollector;
 

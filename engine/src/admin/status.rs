@@ -1,9 +1,8 @@
 //! The status of a node and its cluster, as the JSON types of the admin API.
 
+use piccolo_core::node::Departure;
 use piccolo_gossip::Load;
 use serde::{Deserialize, Serialize};
-
-use crate::node::Departure;
 
 pub use crate::deprecated::admin_status::*;
 

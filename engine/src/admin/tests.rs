@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use piccolo_core::shard::SharedCounters;
 use serde_json::Value;
 
 use super::status::{
@@ -14,7 +15,6 @@ use super::status::{
 };
 use super::*;
 use crate::cli::http::{self, HttpResponse};
-use crate::shard::SharedCounters;
 
 /// Far longer than a reply takes; a test that waits this long has failed.
 const TIMEOUT: Duration = Duration::from_secs(20);

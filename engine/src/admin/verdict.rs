@@ -5,14 +5,14 @@ mod links;
 use std::cmp::Reverse;
 
 use piccolo_schema::ids::Slot;
+use piccolo_text::plural::{count_phrase, join_names, names_phrase};
+use piccolo_text::shell::quoted;
 use serde::Serialize;
 
 use super::health::ClusterReply;
 use super::status::{
     BootstrapStatus, DiskState, MemberState, MemberStatus, NodeHealth, WholeDatabase,
 };
-use crate::plural::{count_phrase, join_names, names_phrase};
-use crate::shell::quoted;
 
 /// Percent of `--max-memory` at which to warn; writes are refused at 100.
 const MEMORY_PERCENT_HIGH: u64 = 90;

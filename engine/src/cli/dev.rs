@@ -24,6 +24,7 @@ use std::time::Duration;
 use clap::Args;
 use log::LevelFilter;
 use piccolo_program::value::level;
+use piccolo_text::plural::names_phrase;
 
 use self::child::Child;
 use self::events::{Event, Events};
@@ -35,7 +36,6 @@ use self::supervisor::Supervisor;
 use super::deadline::Deadline;
 use super::error::CliError;
 use crate::config::Pin;
-use crate::plural::names_phrase;
 
 /// Maximum number of nodes: more would show nothing new, and each takes four ports.
 const NODES_MAX: i64 = 32;

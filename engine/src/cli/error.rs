@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use piccolo_schema::ids::Slot;
+use piccolo_text::plural::{count_phrase, names_phrase};
+use piccolo_wal::DiskError;
 
 use super::import::ImportError;
-use crate::disk::DiskError;
-use crate::plural::{count_phrase, names_phrase};
 
 /// Why a command failed. Each message is one line for the user.
 #[derive(Debug, thiserror::Error)]

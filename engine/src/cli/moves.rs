@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use piccolo_text::plural::count_phrase;
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
@@ -12,7 +13,6 @@ use super::units::{bytes, time};
 use super::{Output, QueryFlags, http, write_json};
 use crate::admin::health::MovesReply;
 use crate::admin::status::MovesHealth;
-use crate::plural::count_phrase;
 
 /// How often the node is polled until it has applied the change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

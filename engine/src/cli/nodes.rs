@@ -8,10 +8,10 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command};
 use piccolo_program::value::is_host_and_port;
+use piccolo_text::shell::quoted;
 
 use super::error::CliError;
 use crate::admin::Token;
-use crate::shell::quoted;
 
 /// The default admin address.
 const ADMIN_DEFAULT: &str = "127.0.0.1:7381";

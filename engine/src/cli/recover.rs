@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use clap::Args;
 use piccolo_schema::ids::Slot;
+use piccolo_text::plural::{count_phrase, join_names, names_phrase};
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
 use super::table::Table;
 use super::{Output, QueryFlags, http, terminal, write_json};
 use crate::admin::recovery::RecoveryReply;
-use crate::plural::{count_phrase, join_names, names_phrase};
 
 /// How often the node is polled for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use piccolo_core::shard::SharedCounters;
+
 use super::http::{self, percent_encoded};
 use super::*;
 use crate::admin::status::{
     MemberState, MemberStatus, NodeHealth, RangeStatus, ShardStatus, SlotRangeStatus,
 };
 use crate::admin::{AdminHandle, AdminRequest, Metrics, Requests, Status, View, start};
-use crate::shard::SharedCounters;
 
 const SHORT: Duration = Duration::from_millis(50);
 

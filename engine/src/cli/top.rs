@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
+use piccolo_text::plural::count_phrase;
 
 use self::keyboard::Keyboard;
 use super::deadline::pause;
@@ -16,7 +17,6 @@ use super::table::Table;
 use super::units::{bytes, latency};
 use super::{Output, QueryFlags, terminal};
 use crate::admin::status::{NodeHealth, NodeLoad};
-use crate::plural::count_phrase;
 
 // ANSI escape sequences. None changes a mode of the terminal, so none has to be undone.
 const CLEAR_SCREEN: &str = "\x1b[2J";

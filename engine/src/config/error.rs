@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use piccolo_program::config_file::FileError;
 use piccolo_program::value::OutOfRange;
+use piccolo_text::plural::count_phrase;
 
 use super::host::Address;
-use crate::plural::count_phrase;
 
 /// Why a configuration was refused. Print the one line, exit with
 /// [`Self::exit_code`]; nothing was opened or started.

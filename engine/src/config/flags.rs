@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use log::LevelFilter;
+use piccolo_core::shard::Acks;
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::value::{level, whole};
+use piccolo_store::Policy;
+use piccolo_wal::SyncPolicy;
 
 use super::host::{Address, Host};
 use super::pin::Pin;
 use super::start::{CLUSTER, StartFlags};
-use crate::disk::SyncPolicy;
-use crate::shard::Acks;
-use crate::store::Policy;
 
 // The headings of `--help`.
 const ACCESS: &str = "Access";

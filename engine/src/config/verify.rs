@@ -4,10 +4,12 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use log::LevelFilter;
+use piccolo_core::shard::{DEADLINE, LEADER_WAIT_MAX, MigrationBudget, ScriptTime};
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::value::{is_host_and_port, within};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
+use piccolo_wal::DiskSettings;
 
 use super::addresses::{self, Addresses};
 use super::error::ConfigError;
@@ -17,8 +19,6 @@ use super::pin::Pin;
 use super::start::StartFlags;
 use super::system::SystemNetwork;
 use super::{Config, Start};
-use crate::disk::DiskSettings;
-use crate::shard::{DEADLINE, LEADER_WAIT_MAX, MigrationBudget, ScriptTime};
 
 /// Maximum of `--drain` and `--down-grace`: anything longer is a typo.
 const SECONDS_MAX: u64 = 3600;

@@ -6,8 +6,7 @@ use std::net::SocketAddr;
 
 use piccolo_gossip::{AuthFault, Malformed, Reject};
 use piccolo_schema::time::Moment;
-
-use crate::log_limiter::{self, LogLimiter};
+use piccolo_text::log_limiter::{self, LogLimiter};
 
 /// Maximum senders logged per minute. Source addresses can be spoofed, so an attacker could flood
 /// the log; a cluster rarely has more nodes with a wrong key.

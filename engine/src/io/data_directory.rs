@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use piccolo_core::node::Persistence;
+use piccolo_wal::{Directory, DiskError, DiskSettings, WalLoader};
+
 use super::error::ServeError;
 use super::fs_directory::{FsDirectory, explain_permission_error};
 use crate::config::Config;
-use crate::disk::{Directory, DiskError, DiskSettings, WalLoader};
-use crate::node::Persistence;
 
 /// A locked directory that belongs to this node. Its WAL is not replayed yet.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use crate::disk::DiskError;
-use crate::node::{Persistence, Stop};
+use piccolo_core::node::{Persistence, Stop};
+use piccolo_wal::DiskError;
 
 /// Why a node cannot start or must exit. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]

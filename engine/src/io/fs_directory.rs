@@ -11,13 +11,13 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use piccolo_core::stats::durations::Durations;
+use piccolo_wal::{Directory, DiskError};
 use rustix::fs::{Advice, fadvise, statfs, statvfs};
 use rustix::io::Errno;
 
 use super::clock::Clock;
 use super::signals::ignore_sigxfsz;
-use crate::disk::{Directory, DiskError};
-use crate::stats::durations::Durations;
 
 /// Lock attempts, and the pause between them: the previous process may still be exiting.
 const LOCK_TRIES: u32 = 200;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use crossbeam_queue::ArrayQueue;
 use mio::net::TcpStream;
+use piccolo_core::shard::{Control, ListenerKind, MeshBatch};
 use piccolo_schema::slot_message::Route;
 
 use super::doorbell::Doorbell;
 use super::wal_channel::WalEndpoint;
 use super::wal_thread::WalThread;
 use crate::admin::Requests;
-use crate::shard::{Control, ListenerKind, MeshBatch};
 
 /// Capacity of the queue from the reactor to a shard; further items wait in the reactor.
 const HANDOFFS_MAX: usize = 1024;

@@ -4,12 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 
 use mio::net::{TcpListener, UdpSocket};
+use piccolo_core::shard::ListenerKind;
 use socket2::{Domain, Socket, Type};
 
 use super::error::ServeError;
 use super::fd_budget::FdBudget;
 use crate::config::Config;
-use crate::shard::ListenerKind;
 
 /// Number of TCP listeners that the reactor accepts on: client, cluster and peer port.
 pub(super) const LISTENER_COUNT: usize = 3;

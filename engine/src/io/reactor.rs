@@ -12,9 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
+use piccolo_core::node::{Node, NodeAction, NodeConfig, Observed, Persistence, Progress, Stop};
+use piccolo_core::shard::{Control, SharedCounters};
+use piccolo_core::stats::load::LoadMeter;
 use piccolo_gossip::Keys;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
+use piccolo_text::log_limiter::LogLimiter;
 
 use super::auth_warnings::AuthWarnings;
 use super::clock::Clock;
@@ -30,10 +34,6 @@ use super::wal_thread::WalThread;
 use crate::admin::status::ReactorCounts;
 use crate::admin::{Requests, View};
 use crate::config::Config;
-use crate::log_limiter::LogLimiter;
-use crate::node::{Node, NodeAction, NodeConfig, Observed, Persistence, Progress, Stop};
-use crate::shard::{Control, SharedCounters};
-use crate::stats::load::LoadMeter;
 
 /// A listener's poll token is its index; these tokens follow.
 const GOSSIP: Token = Token(LISTENER_COUNT);
@@ -276,7 +276,7 @@ impl Reactor {
             self.resolver.retry_if_due(now);
         }
         self.pinning.tick(now);
-        crate::allocator::age_spares();
+        piccolo_store::allocator::age_spares();
         if let Some(wal) = &self.queues.wal {
             self.node.roster_written(now, wal.roster_written());
         }

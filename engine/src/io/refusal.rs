@@ -25,8 +25,9 @@ mod tests {
     use std::io::Write as _;
     use std::net::{TcpListener, TcpStream as StdTcpStream};
 
-    use super::*;
     use piccolo_schema::kv::Item;
+
+    use super::*;
 
     /// The reply to a client that has sent `first`.
     fn reply_to(first: &[u8], reason: Reason) -> Vec<u8> {

@@ -10,9 +10,9 @@ use std::time::Duration;
 use crossbeam_queue::ArrayQueue;
 use log::Level;
 use piccolo_schema::time::Moment;
+use piccolo_text::log_limiter::LogLimiter;
 
 use super::doorbell::Doorbell;
-use crate::log_limiter::LogLimiter;
 
 /// Interval between two lookups while the node waits for its seeds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
-use crate::shard::{Shard, Sibling, Siblings};
+use piccolo_core::shard::{Shard, Sibling, Siblings};
 
 /// All shards of a node, by number.
 #[derive(Debug)]

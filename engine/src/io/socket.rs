@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use socket2::SockRef;
 
-use crate::shard::ConnectionId;
+use piccolo_core::shard::ConnectionId;
 
 /// Idle time before TCP keepalive probes start.
 const KEEPALIVE: Duration = Duration::from_mins(1);

@@ -5,6 +5,8 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use piccolo_core::node::{MigrationTotals, Node, PendingMigrations, Progress};
+use piccolo_core::shard::{Gauge, SharedCounters};
 use piccolo_gossip::{Member, Report, State};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
@@ -18,8 +20,6 @@ use crate::admin::status::{
     BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MemberStatus, MovesHealth,
     NodeHealth, RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
 };
-use crate::node::{MigrationTotals, Node, PendingMigrations, Progress};
-use crate::shard::{Gauge, SharedCounters};
 
 /// The leader of every slot, as reported by the shards.
 #[derive(Debug)]

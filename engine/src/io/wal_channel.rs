@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread::Thread;
 
 use crossbeam_queue::{ArrayQueue, SegQueue};
+use piccolo_core::shard::Shard;
+use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
 
 use super::doorbell::Doorbell;
-use crate::disk::message::{Block, DiskStatus, ReplayBatch};
-use crate::shard::Shard;
 
 /// Maximum number of batches of WAL items that replay reads ahead of a shard.
 const READ_AHEAD: usize = 4;

@@ -7,8 +7,13 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_queue::ArrayQueue;
+use piccolo_core::node::Persistence;
+use piccolo_core::shard::SharedCounters;
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
+use piccolo_text::log_limiter::LogLimiter;
+use piccolo_wal::message::{DiskFault, DiskStatus};
+use piccolo_wal::{DiskError, Writer};
 
 use super::clock::Clock;
 use super::data_directory::DataDirectory;
@@ -16,11 +21,6 @@ use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::fs_directory::FsDirectory;
 use super::wal_channel::{WalChannel, WalEndpoint};
-use crate::disk::message::{DiskFault, DiskStatus};
-use crate::disk::{DiskError, Writer};
-use crate::log_limiter::LogLimiter;
-use crate::node::Persistence;
-use crate::shard::SharedCounters;
 
 /// Interval between two log lines on the progress of replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
+use piccolo_core::shard::{Action, ConnectionId, MeshBatch, NewClient};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
@@ -17,7 +18,6 @@ use super::handoff::{Handoff, ShardQueues};
 use super::shards::OwnShard;
 use super::socket::{ReadResult, Socket};
 use crate::admin::AdminRequest;
-use crate::shard::{Action, ConnectionId, MeshBatch, NewClient};
 use process_stats::ProcessSampler;
 
 /// Maximum bytes read from one connection per turn.

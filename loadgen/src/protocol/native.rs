@@ -96,9 +96,10 @@ fn answer_of<'a>(answer: &kv::Answer<'a>) -> Answer<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use piccolo_client::kv::{Entry, Item, PREFACE, Refusal, Reply, Welcome};
     use piccolo_schema::ids::ClusterId;
+
+    use super::*;
     use proptest::prelude::*;
 
     fn welcome() -> Vec<u8> {

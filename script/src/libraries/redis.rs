@@ -1,12 +1,12 @@
 //! The `redis` library: `redis.call` and its helpers.
 
 use log::Level;
+use piccolo_resp::double::Shortest;
 
 use super::arguments::{Results, integer, result, text};
 use crate::luau::{Stack, Value};
 use crate::reply::{push_reply, push_tagged};
 use crate::run::{NativeError, OUT_OF_MEMORY, Run};
-use crate::shortest::Shortest;
 
 /// Maximum number of log lines per run, and of bytes per line.
 const LOG_LINES_MAX: usize = 100;

@@ -12,7 +12,7 @@ use mlua_sys as ffi;
 use super::stack::{Stack, Value};
 
 /// Memory limit for the live values and compiled scripts of one VM, in bytes.
-pub const MEMORY_BYTES_MAX: usize = 64 << 20;
+pub const MEMORY_BYTES_MAX: usize = piccolo_resp::reply::SCRIPT_REPLY_BYTES_MAX;
 /// Heap size that forces a garbage collection, to measure the live data.
 const GC_THRESHOLD_BYTES: usize = MEMORY_BYTES_MAX / 4 * 5;
 /// Hard limit of the heap including garbage: Luau cannot collect during an allocation.

@@ -3,13 +3,13 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use piccolo_engine::command;
-use piccolo_engine::resp::{Args, Limits, Parsed, Parser};
+use piccolo_command as command;
+use piccolo_resp::{Args, Limits, Parsed, Parser};
 
 /// The number of commands per buffer.
 const PIPELINE: u64 = 64;
 
-fn parse_all(buffer: &[u8], parser: &mut Parser, spans: &mut Vec<piccolo_engine::resp::Span>) {
+fn parse_all(buffer: &[u8], parser: &mut Parser, spans: &mut Vec<piccolo_resp::Span>) {
     let mut from = 0;
     while from < buffer.len() {
         spans.clear();

@@ -12,7 +12,7 @@
 mod driven;
 
 use driven::{BenchShard, write_command};
-use piccolo_engine::allocator::Allocator;
+use piccolo_store::allocator::Allocator;
 use rustix::time::{ClockId, clock_gettime};
 
 #[global_allocator]

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use criterion::{BatchSize, Criterion, Throughput};
 use mimalloc::MiMalloc;
-use piccolo_engine::store::{Entry, KeyHasher, SlotTable, prefetch};
 use piccolo_schema::ids::{ClusterId, Version};
+use piccolo_store::{Entry, KeyHasher, SlotTable, prefetch};
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;

@@ -1,17 +1,17 @@
 //! Fuzzes collection commands with arbitrary arguments, and records with arbitrary operations.
 //! Nothing may panic, each command has one reply, and a replica must match its leader.
 
-use piccolo_engine::command::spec::Group;
-use piccolo_engine::command::{self, Place};
-use piccolo_engine::keyspace::{Changes, Keyspace};
-use piccolo_engine::resp::{Args, Limits, Parser, Reply};
-use piccolo_engine::store::apply::apply;
-use piccolo_engine::store::collection::Kind;
-use piccolo_engine::store::record::{Alter, Record};
-use piccolo_engine::store::{KeyHasher, Tables};
+use piccolo_command::spec::Group;
+use piccolo_command::{self as command, Place};
+use piccolo_resp::{Args, Limits, Parser, Reply};
 use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::time::UnixMillis;
 use piccolo_sim::reply::{self, Value};
+use piccolo_store::apply::apply;
+use piccolo_store::collection::Kind;
+use piccolo_store::keyspace::{Changes, Keyspace};
+use piccolo_store::record::{Alter, Record};
+use piccolo_store::{KeyHasher, Tables};
 
 /// The keys of a small and a large collection of each kind, in the order of `Kind::PLAIN`.
 const KEYS: [[&str; 2]; 4] = [["h", "H"], ["l", "L"], ["s", "S"], ["z", "Z"]];

@@ -14,11 +14,11 @@ mod script_codecs;
 mod scripts;
 mod wal;
 
-use piccolo_engine::store::collection::Kind;
-use piccolo_engine::store::record::{Alter, Record, Rename};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_sim::for_seeds;
+use piccolo_store::collection::Kind;
+use piccolo_store::record::{Alter, Record, Rename};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
 

@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use piccolo_engine::rdb::{Content, Entry, Reader, Record};
+use piccolo_rdb::{Content, Entry, Reader, Record};
 
 const STRING_BYTES_MAX: usize = 1000;
 

@@ -1,6 +1,6 @@
 //! RDB files written by newer servers than the redis-server that the tests run.
 
-use piccolo_engine::rdb::{Content, Element, Entry, Reader, Record};
+use piccolo_rdb::{Content, Element, Entry, Reader, Record};
 
 /// Written by redis-server 8.8.0. Both hashes have a field with a TTL. The stream has a group, a
 /// message that was given back and an idempotent producer. The array has each kind of element.

@@ -1,7 +1,7 @@
 //! Fuzzes the RESP parser. The commands must not depend on how the input is split, and nothing may
 //! panic.
 
-use piccolo_engine::resp::{Limits, Parsed, Parser};
+use piccolo_resp::{Limits, Parsed, Parser};
 
 pub(crate) fn check(bytes: &[u8]) {
     let Some((&cut, stream)) = bytes.split_first() else { return };

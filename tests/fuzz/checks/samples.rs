@@ -1,6 +1,6 @@
 //! Valid protocol messages, which the tests corrupt.
 
-use piccolo_engine::resp::{Limits, Parsed, Parser};
+use piccolo_resp::{Limits, Parsed, Parser};
 use piccolo_schema::arena::Arena;
 use piccolo_schema::kv::{
     self, Answer, Condition, Expiry, GetKind, Op, Reason, Refusal, Reply, Request, Set, Value,

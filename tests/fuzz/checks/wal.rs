@@ -1,10 +1,10 @@
 //! Fuzzes WAL replay with items that have passed their checksums. They are applied or rejected, and
 //! nothing may panic.
 
-use piccolo_engine::disk::{DiskSettings, ReplayBatch, SyncPolicy};
-use piccolo_engine::shard::{Shard, ShardConfig, SharedCounters};
+use piccolo_core::shard::{Shard, ShardConfig, SharedCounters};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Now;
+use piccolo_wal::{DiskSettings, ReplayBatch, SyncPolicy};
 
 /// The fuzzed shard is the first of this many, so it has few slots and is quick to create.
 const SHARDS: usize = 16;

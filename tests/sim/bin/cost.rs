@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Parser;
-use piccolo_engine::shard::{ConnectionId, ListenerKind, Shard};
+use piccolo_core::shard::{ConnectionId, ListenerKind, Shard};
 use piccolo_schema::time::Now;
 use piccolo_sim::network::End;
 use piccolo_sim::world::{World, start_all};

@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_engine::node::{Node, NodeAction, NodeConfig, Persistence};
+use piccolo_core::node::{Node, NodeAction, NodeConfig, Persistence};
 use piccolo_schema::time::Moment;
 
 use super::scenarios::Setting;

@@ -7,9 +7,9 @@ mod restart_and_cut;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_engine::disk::SyncPolicy;
-use piccolo_engine::node::Persistence;
+use piccolo_core::node::Persistence;
 use piccolo_schema::ids::Slot;
+use piccolo_wal::SyncPolicy;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 

@@ -1,7 +1,7 @@
 //! Collections under `--max-memory`.
 
-use piccolo_engine::store::collection::Kind;
 use piccolo_sim::model::Model;
+use piccolo_store::collection::Kind;
 
 use super::models::{assert_matches_models, call_line};
 use crate::evict::{CACHE_FLAGS, MEMORY_LIMIT, USED_RATIO_MAX, used_bytes};

@@ -1,7 +1,7 @@
 //! Helpers that write collections from models and compare the stored contents with the models.
 
-use piccolo_engine::store::collection::Kind;
 use piccolo_sim::model::Model;
+use piccolo_store::collection::Kind;
 
 use crate::harness::{Client, HANG_TIMEOUT, Reply, until};
 

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use piccolo_command as command;
+use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
+use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
 use piccolo_gossip::{ProbeTimes, Stats};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -10,10 +13,6 @@ use super::families::Families;
 use crate::admin::health::MovesReply;
 use crate::admin::status::{MemberState, Status};
 use crate::admin::view::View;
-use crate::command;
-use crate::shard::{
-    CallResult, Gauge, NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER, Path, Proto, SharedCounters,
-};
 
 /// Microseconds per second.
 const MICROS_PER_SECOND: f64 = 1e6;

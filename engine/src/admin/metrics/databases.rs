@@ -1,10 +1,10 @@
 //! The metrics of databases and of scripts.
 
+use piccolo_core::shard::SharedCounters;
 use piccolo_schema::database::Database;
 
 use super::families::Families;
 use crate::admin::status::Status;
-use crate::shard::SharedCounters;
 
 /// Adds the sizes of database 0, and of each other database in which this node leads keys.
 pub(super) fn sizes(status: &Status, shared: &[SharedCounters], out: &mut Families) {
@@ -33,7 +33,7 @@ pub(super) fn sizes(status: &Status, shared: &[SharedCounters], out: &mut Famili
 pub(super) fn scripts(shared: &[SharedCounters], out: &mut Families) {
     let gauges = || shared.iter().map(|shared| &shared.scripts);
     out.gauge("piccolo_script_bytes", "Memory used by Lua.")
-        .set(gauges().map(|gauges| gauges.bytes.get()).sum());
+        .set(gauges().map(|gauges| gauges.bytes()).sum());
     out.counter("piccolo_scripts_overdue_total", "Scripts aborted at the time limit.")
-        .set(gauges().map(|gauges| gauges.timed_out.get()).sum());
+        .set(gauges().map(|gauges| gauges.timed_out()).sum());
 }

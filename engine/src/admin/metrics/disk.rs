@@ -1,7 +1,8 @@
 //! The metrics of the WAL and its disk.
 
+use piccolo_core::shard::SharedCounters;
+
 use super::families::Families;
-use crate::shard::SharedCounters;
 
 /// Adds the WAL metrics. Without a data directory they report a healthy state.
 pub(super) fn log(shared: &[SharedCounters], out: &mut Families) {

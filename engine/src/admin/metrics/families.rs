@@ -5,7 +5,7 @@ use prometheus::proto::{
     Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType,
 };
 
-use crate::shard::{BOUNDS_MICROSECONDS, SharedDurations};
+use piccolo_core::shard::{BOUNDS_MICROSECONDS, SharedDurations};
 
 /// Microseconds per second.
 const MICROS_PER_SECOND: f64 = 1e6;

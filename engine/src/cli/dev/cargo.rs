@@ -4,8 +4,9 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use piccolo_text::shell::quoted;
+
 use super::plan::CERIALIZER;
-use crate::shell::quoted;
 
 /// A `cargo build` that puts cerializer beside this program.
 #[derive(Debug, PartialEq, Eq)]

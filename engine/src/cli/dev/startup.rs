@@ -5,6 +5,8 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use piccolo_text::plural::count_phrase;
+
 use super::cargo::Build;
 use super::child::Child;
 use super::events::Event;
@@ -14,7 +16,6 @@ use super::ports::{Ports, check_free};
 use super::{Cluster, NODES_MAX, probe, text};
 use crate::cli::deadline::Deadline;
 use crate::cli::error::CliError;
-use crate::plural::count_phrase;
 
 /// How long a process may stay not ready for the same reason.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);

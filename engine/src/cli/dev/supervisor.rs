@@ -7,6 +7,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use piccolo_schema::ids::Slot;
+use piccolo_text::plural::join_names;
 
 use super::child::Child;
 use super::events::Event;
@@ -18,7 +19,6 @@ use super::{Cluster, NODES_MAX, probe, text};
 use crate::admin::status::{MemberState, MemberStatus};
 use crate::cli::deadline::Deadline;
 use crate::cli::error::CliError;
-use crate::plural::join_names;
 
 /// How often the nodes are polled during a failover or a join.
 const POLL_BUSY: Duration = Duration::from_millis(100);

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use piccolo_text::plural::{count_phrase, join_names, names_phrase};
+
 use super::node::{self, Node, State};
 use super::ports::Ports;
 use super::{Cluster, NODES_MAX};
-use crate::plural::{count_phrase, join_names, names_phrase};
 
 /// Appends a line; writing to a string cannot fail.
 macro_rules! put {

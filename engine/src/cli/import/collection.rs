@@ -1,5 +1,6 @@
 //! Writes a hash, list, set or sorted set to the target in chunks.
 
+use piccolo_resp::value;
 use piccolo_schema::collection::{CHUNK_BYTES_AIM, CHUNK_ELEMENTS_AIM, Chunk, Kind};
 
 use super::error::ImportError;
@@ -7,7 +8,6 @@ use super::progress::unix_millis;
 use super::socket::{Request, command};
 use super::summary::SkipReason;
 use super::target::Target;
-use crate::resp::value;
 
 /// Maximum size of an element (a field with its value): a transaction's 64 MiB, less overhead.
 const ELEMENT_BYTES_MAX: usize = 63 << 20;

@@ -3,9 +3,8 @@
 use std::io;
 
 use piccolo_program::exit::USAGE;
-
-use crate::plural::count_phrase;
-use crate::rdb::RdbError;
+use piccolo_rdb::RdbError;
+use piccolo_text::plural::count_phrase;
 
 /// Why an import failed, in one line for the user. A leading `String` field names the file or the
 /// server; no field holds a password.

@@ -5,12 +5,13 @@ use std::io::{self, BufReader, IsTerminal, Seek};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
+
 use super::collection::Collection;
 use super::error::ImportError;
 use super::progress::{Progress, unix_millis};
 use super::summary::SkipReason;
 use super::target::Target;
-use crate::rdb::{Content, Element, Entry, RdbError, Reader, Record};
 
 const BUFFER_BYTES: usize = 256 << 10;
 

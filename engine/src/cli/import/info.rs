@@ -1,8 +1,9 @@
 //! Parses a server's reply to `INFO`.
 
+use piccolo_resp::value;
+
 use super::connection::Connection;
 use super::error::ImportError;
-use crate::resp::value;
 
 /// The reply to `INFO`.
 pub(super) struct Info(String);

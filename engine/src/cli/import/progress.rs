@@ -4,10 +4,10 @@ use std::io::{IsTerminal, stderr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use piccolo_program::exit::print_stderr;
+use piccolo_text::plural::count_phrase;
 
 use crate::cli::deadline::Deadline;
 use crate::cli::units;
-use crate::plural::count_phrase;
 
 const BAR_EVERY: Duration = Duration::from_millis(100);
 const FIRST_LINE_AFTER: Duration = Duration::from_secs(1);

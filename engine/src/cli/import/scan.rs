@@ -1,5 +1,6 @@
 //! One `SCAN` pass over the keys of one server.
 
+use piccolo_resp::{number, value};
 use piccolo_schema::collection::{Kind, PageCursor};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
@@ -11,7 +12,6 @@ use super::progress::{Progress, unix_millis};
 use super::socket::{Request, command, error_code, words};
 use super::summary::SkipReason;
 use super::target::{BATCH_BYTES_AIM, Target};
-use crate::resp::{number, value};
 
 /// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
 const PAGE_KEYS_AIM: &[u8] = b"1000";

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use piccolo_resp::value;
 use piccolo_schema::database::Database;
+use piccolo_text::plural::count_phrase;
 
 use super::address::Address;
 use super::connection::Connection;
@@ -14,8 +16,6 @@ use super::progress::{Progress, print_line, unix_millis};
 use super::scan::Scan;
 use super::summary::SkipReason;
 use super::target::Target;
-use crate::plural::count_phrase;
-use crate::resp::value;
 
 /// Fields of a line of `CLUSTER NODES` in front of its slots.
 const NODE_FIELDS: usize = 8;

@@ -5,9 +5,8 @@ use std::io::{self, BufWriter, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use piccolo_resp::{Reply, value};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
-
-use crate::resp::{Reply, value};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Twice the longest time that a command waits in a node for a leader.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use piccolo_schema::limits::KEY_BYTES_MAX;
+use piccolo_text::plural::count_phrase;
 
 use crate::cli::units;
-use crate::plural::count_phrase;
 
 /// Maximum number of skip reasons with their own line; a file may name any number of databases.
 const REASONS_MAX: usize = 256;

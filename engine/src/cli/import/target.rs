@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_resp::{number, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
@@ -12,7 +13,6 @@ use super::info::Info;
 use super::progress::unix_millis;
 use super::socket::{Request, command, error_code};
 use super::summary::{SkipReason, Summary};
-use crate::resp::{number, value};
 
 /// A batch is sent whole before any reply is read, so this is half of a node's pipeline limit.
 const BATCH_COMMANDS_AIM: usize = 2048;

@@ -2,10 +2,11 @@
 
 use std::io::{self, Write};
 
+use piccolo_text::plural::count_phrase;
+
 use super::slots_left;
 use crate::admin::status::Status;
 use crate::cli::units;
-use crate::plural::count_phrase;
 
 const BAR_COLUMNS: usize = 16;
 const LINE_EVERY_SECONDS: u64 = 5;

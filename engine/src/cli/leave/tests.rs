@@ -1,9 +1,9 @@
 use clap::Parser;
+use piccolo_core::node::Departure;
 
 use super::*;
 use crate::cli::tests::{changing_node, query_flags, status};
 use crate::cli::{Cli, Command};
-use crate::node::Departure;
 
 fn leaving(slots_left: u32, uptime_seconds: u64) -> Status {
     let departure = Some(Departure { slots_left, ..Departure::default() });

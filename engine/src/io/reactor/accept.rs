@@ -4,15 +4,15 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 
 use mio::net::TcpStream;
+use piccolo_core::shard::ListenerKind;
 use piccolo_schema::kv::Reason;
 use piccolo_schema::time::Moment;
+use piccolo_text::log_limiter::LogLimiter;
 
 use super::super::handoff::Handoff;
 use super::super::listeners::{ConnectionKind, LISTENER_COUNT};
 use super::super::refusal::encode_refusal;
 use super::Reactor;
-use crate::log_limiter::LogLimiter;
-use crate::shard::ListenerKind;
 
 /// Maximum connections accepted per listener in one pass, so that gossip is not starved.
 const ACCEPT_MAX: usize = 256;

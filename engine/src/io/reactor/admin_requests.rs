@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use piccolo_core::node::Stop;
 use piccolo_schema::time::Moment;
 
 use super::super::key_file;
 use super::{FINAL_REPLIES_TIMEOUT, Reactor};
 use crate::admin::AdminRequest;
-use crate::node::Stop;
 
 /// Stop signals within this time count as one: supervisors may signal a process and its group.
 const STOP_SIGNAL_DEBOUNCE: Duration = Duration::from_millis(300);

@@ -17,7 +17,7 @@ pub(super) struct ProcessSampler {
 impl ProcessSampler {
     /// Returns a sample for [`Shard::set_process_stats`], if one is due.
     ///
-    /// [`Shard::set_process_stats`]: crate::shard::Shard::tell_process
+    /// [`Shard::set_process_stats`]: piccolo_core::shard::Shard::tell_process
     #[inline]
     pub(super) fn sample_if_due(&mut self, now: Moment) -> Option<[u64; 4]> {
         if self.last_sample.is_some_and(|last_sample| now.since(last_sample) < SAMPLE_INTERVAL) {

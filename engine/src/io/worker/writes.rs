@@ -1,7 +1,8 @@
 //! Writes a shard's output to its sockets, with a fair budget per turn.
 
+use piccolo_core::shard::ConnectionId;
+
 use super::Worker;
-use crate::shard::ConnectionId;
 
 /// Maximum bytes sent to one client per turn. It limits long values: writing 64 MiB takes some 20
 /// ms.

@@ -2,8 +2,8 @@
 //! cut at any moment must lose no acknowledged write. With `everysec`, it may lose the last two
 //! seconds.
 
-use piccolo_engine::disk::SyncPolicy;
-use piccolo_engine::node::Persistence;
+use piccolo_core::node::Persistence;
+use piccolo_wal::SyncPolicy;
 
 use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, SECOND, Simulation};
 use crate::cluster::StartMode;

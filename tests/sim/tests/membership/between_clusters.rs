@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use piccolo_gossip::{Event, Fatal, Start, State};
 use piccolo_schema::ids::ClusterId;
-use rand::RngExt;
-
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, is_cluster_conflict, is_stop, seconds};
+use rand::RngExt;
 
 const OTHER: ClusterId = ClusterId(5);
 

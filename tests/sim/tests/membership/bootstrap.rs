@@ -2,10 +2,9 @@
 
 use piccolo_gossip::{Event, Start};
 use piccolo_schema::ids::ClusterId;
-use rand::RngExt;
-
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, is_stop, seconds};
+use rand::RngExt;
 
 fn is_creation(event: &Event) -> bool {
     matches!(event, Event::Entered { created: true, .. })

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use piccolo_gossip::{Event, Fatal, Gossip, Start, State};
 use piccolo_schema::ids::ClusterId;
-use rand::RngExt;
-
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, seconds};
+use rand::RngExt;
 
 use crate::between_clusters::stopped;
 

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use piccolo_gossip::{Gossip, State};
-use rand::RngExt;
-
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, became, is_death, is_stop, seconds};
+use rand::RngExt;
 
 /// All members detect a crash within the time for probing, suspicion and dissemination, and no
 /// other node is declared dead.

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use piccolo_gossip::{Event, Fatal, Gossip, Start, State};
 use piccolo_schema::ids::ClusterId;
-use rand::RngExt;
-
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, is_cluster_conflict, is_stop, seconds};
+use rand::RngExt;
 
 /// The generation of a node that starts now. For half of the seeds, its clock has gone back.
 fn start_generation(world: &World, seed: u64) -> u64 {

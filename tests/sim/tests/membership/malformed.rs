@@ -4,9 +4,8 @@ use std::sync::OnceLock;
 
 use piccolo_gossip::{Action, Gossip, Member};
 use piccolo_schema::time::Moment;
-use proptest::prelude::*;
-
 use piccolo_sim::membership::{World, address, scenarios, seconds};
+use proptest::prelude::*;
 
 /// Datagrams of every kind, from a cluster that bootstrapped, lost a node and got it back.
 fn recorded() -> &'static [Vec<u8>] {

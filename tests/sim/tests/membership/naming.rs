@@ -2,10 +2,9 @@
 
 use piccolo_gossip::{Event, Fatal, Gossip, State};
 use piccolo_schema::ids::NodeId;
-use rand::RngExt;
-
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, is_death, is_stop, seconds};
+use rand::RngExt;
 
 /// A node that restarts with the same name and address replaces its old instance at once, long
 /// before failure detection would. No other node is declared dead.

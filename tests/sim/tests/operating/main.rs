@@ -10,12 +10,12 @@ mod status;
 use std::ops::Range;
 use std::time::Duration;
 
+use piccolo_core::node::Persistence;
 use piccolo_engine::admin::verdict::Grade;
-use piccolo_engine::disk::SyncPolicy;
-use piccolo_engine::node::Persistence;
 use piccolo_schema::ids::Slot;
 use piccolo_sim::status_check::StatusCheck;
 use piccolo_sim::world::{World, start_all};
+use piccolo_wal::SyncPolicy;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,14 +1,14 @@
 //! The first seconds after bootstrap or an outage, when slots have one voter and get their replicas
 //! at the migration rate. Writes acknowledged meanwhile must still be on two nodes.
 
-use piccolo_engine::disk::SyncPolicy;
-use piccolo_engine::node::Persistence;
-use piccolo_engine::shard::MigrationBudget;
+use piccolo_core::node::Persistence;
+use piccolo_core::shard::MigrationBudget;
 use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::command;
 use piccolo_sim::world::World;
+use piccolo_wal::SyncPolicy;
 
 use crate::{SECOND, SEEDS, assert_no_errors, snapshots};
 

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use piccolo_engine::disk::{Directory, SyncPolicy};
-use piccolo_engine::node::Persistence;
-use piccolo_engine::store::collection::Kind;
+use piccolo_core::node::Persistence;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
@@ -13,6 +11,8 @@ use piccolo_sim::for_seeds;
 use piccolo_sim::model::Model;
 use piccolo_sim::reply::{Value, line};
 use piccolo_sim::world::World;
+use piccolo_store::collection::Kind;
+use piccolo_wal::{Directory, SyncPolicy};
 
 use crate::SECOND;
 

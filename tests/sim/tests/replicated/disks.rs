@@ -1,14 +1,14 @@
 //! Clusters with data directories. `sim slots` cuts their power at random; these tests cover what
 //! it does not check.
 
-use piccolo_engine::disk::SyncPolicy;
-use piccolo_engine::disk::simulated::Disk;
-use piccolo_engine::node::{Observed, Persistence, Stop};
+use piccolo_core::node::{Observed, Persistence, Stop};
 use piccolo_gossip::Fatal;
 use piccolo_schema::ids::Slot;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::world::{World, start_all};
+use piccolo_wal::SyncPolicy;
+use piccolo_wal::simulated::Disk;
 
 use crate::{SECOND, SEEDS, assert_no_errors};
 

@@ -13,7 +13,7 @@ mod timing;
 use std::ops::Range;
 use std::time::Duration;
 
-use piccolo_engine::shard::MigrationBudget;
+use piccolo_core::shard::MigrationBudget;
 use piccolo_schema::ids::Slot;
 use piccolo_sim::cluster::{Host, Instance, StartMode};
 use piccolo_sim::for_seeds;

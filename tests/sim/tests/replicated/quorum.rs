@@ -1,15 +1,15 @@
 //! With three members no write is acknowledged by one replica, a planned restart and one failure
 //! stop no majority, and a slot that may have lost writes is counted and logged.
 
-use piccolo_engine::disk::SyncPolicy;
-use piccolo_engine::node::Persistence;
-use piccolo_engine::shard::MigrationBudget;
+use piccolo_core::node::Persistence;
+use piccolo_core::shard::MigrationBudget;
 use piccolo_gossip::State;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::world::{World, start_all};
+use piccolo_wal::SyncPolicy;
 
 use crate::bootstrap::{set_migration_rate, start_bootstrap_nodes};
 use crate::{SECOND, SEEDS, assert_no_errors};

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use piccolo_engine::disk::SyncPolicy;
-use piccolo_engine::node::Persistence;
+use piccolo_core::node::Persistence;
 use piccolo_gossip::State;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
@@ -12,6 +11,7 @@ use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{self, became, is_death};
 use piccolo_sim::reply::{Value, command};
 use piccolo_sim::world::{World, start_all};
+use piccolo_wal::SyncPolicy;
 
 use crate::SECOND;
 

@@ -1,0 +1,172 @@
+//! Error replies for invalid command arguments, with the error texts of Redis.
+
+pub(super) mod streams;
+
+use piccolo_resp::{Reply, number};
+use piccolo_store::collection::CollectionError;
+use streams::BadStream;
+
+/// A client error. The command has changed nothing.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum BadArgument {
+    #[error(transparent)]
+    Unfit(#[from] CollectionError),
+    #[error(transparent)]
+    Stream(Box<BadStream>),
+    #[error("ERR syntax error")]
+    Syntax,
+    #[error("ERR value is not an integer or out of range")]
+    Integer,
+    #[error("ERR value is not a valid float")]
+    Float,
+    #[error("ERR increment or decrement would overflow")]
+    Overflow,
+    #[error("ERR decrement would overflow")]
+    DecrementOverflow,
+    #[error("ERR increment would produce NaN or Infinity")]
+    NotFinite,
+    #[error("ERR offset is out of range")]
+    Offset,
+    #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
+    TooLong,
+    #[error("ERR bit offset is not an integer or out of range")]
+    BitOffset,
+    /// Holds the maximum length of a value, in bytes.
+    #[error(
+        "ERR bit offset is not an integer or out of range: strings are limited to {0} bytes, so \
+         offsets must be below {bits} (2^29 at most; see --value-bytes-max). Split the bitmap over \
+         several keys",
+        bits = 8 * .0
+    )]
+    BitLimit(usize),
+    #[error("ERR bit is not an integer or out of range")]
+    Bit,
+    #[error("ERR The bit argument must be 1 or 0.")]
+    BitNotZeroOrOne,
+    #[error(
+        "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but \
+         i64 is."
+    )]
+    BitFieldType,
+    #[error("ERR Invalid OVERFLOW type specified")]
+    OverflowType,
+    #[error("ERR BITFIELD_RO only supports the GET subcommand")]
+    BitFieldReadOnly,
+    #[error("ERR BITOP NOT must be called with a single source key.")]
+    BitopNotArity,
+    #[error("ERR no such key")]
+    NoSuchKey,
+    #[error("ERR source and destination objects are the same")]
+    SameKey,
+
+    #[error("ERR Invalid condition. Use IFEQ or IFNE: digests of values are not supported")]
+    Condition,
+    #[error(
+        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note \
+         that when switching between policies at runtime LRU and LFU data will take some time to \
+         adjust."
+    )]
+    NoFrequency,
+    #[error("ERR idle time not tracked: key accesses are counted, not timed.")]
+    NoIdleTime,
+    /// Holds the command's name.
+    #[error("ERR invalid expire time in '{0}' command")]
+    ExpireTime(&'static str),
+    #[error("ERR Unsupported option {0}")]
+    Option(String),
+    #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]
+    NxWithOthers,
+    #[error("ERR GT and LT options at the same time are not compatible")]
+    GtWithLt,
+    #[error("ERR wrong number of arguments for '{0}' command")]
+    Arity(&'static str),
+
+    #[error("ERR invalid cursor")]
+    Cursor,
+    #[error("ERR index out of range")]
+    Index,
+    #[error("ERR value is out of range")]
+    OutOfRange,
+    #[error("ERR value is out of range, must be positive")]
+    Count,
+    #[error("ERR value is out of range, value must between {} and {}", -i64::MAX, i64::MAX)]
+    NotNegatable,
+    /// Holds the option's name.
+    #[error("ERR {0} can't be negative")]
+    Negative(&'static str),
+    #[error(
+        "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
+         negative to start from the end of the list"
+    )]
+    RankZero,
+    #[error("ERR hash value is not an integer")]
+    FieldInteger,
+    #[error("ERR hash value is not a float")]
+    FieldFloat,
+    #[error("ERR value is NaN or Infinity")]
+    Infinite,
+    #[error("ERR resulting score is not a number (NaN)")]
+    ScoreNotANumber,
+    #[error("ERR min or max is not a float")]
+    ScoreRange,
+    #[error("ERR min or max not valid string range item")]
+    LexRange,
+    #[error("ERR XX and NX options at the same time are not compatible")]
+    XxWithNx,
+    #[error("ERR GT, LT, and/or NX options at the same time are not compatible")]
+    GtLtNx,
+    #[error("ERR INCR option supports a single increment-element pair")]
+    SeveralIncrements,
+    #[error(
+        "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
+    )]
+    LimitByRank,
+    #[error("ERR syntax error, WITHSCORES not supported in combination with BYLEX")]
+    WithScoresByLex,
+
+    #[error("ERR value is out of range: a negative count can return at most {0} elements")]
+    TooManyRepeats(usize),
+    #[error(
+        "ERR the reply is longer than {0} bytes: request a smaller range, or use HSCAN, SSCAN or \
+         ZSCAN"
+    )]
+    ReplyTooLong(usize),
+    #[error("ERR the reply is longer than {0} bytes, so nothing was popped: use a smaller count")]
+    PopTooLong(usize),
+}
+
+impl From<BadStream> for BadArgument {
+    #[cold]
+    fn from(bad: BadStream) -> Self {
+        Self::Stream(Box::new(bad))
+    }
+}
+
+impl BadArgument {
+    /// Writes this error as the reply.
+    #[cold]
+    pub(super) fn write(&self, reply: &mut Reply<'_>) {
+        reply.error(&self.to_string());
+    }
+}
+
+/// Writes the WRONGTYPE error reply.
+#[cold]
+pub(super) fn write_wrong_type(reply: &mut Reply<'_>) {
+    BadArgument::Unfit(CollectionError::WrongType).write(reply);
+}
+
+/// Parses an argument or a stored value as an integer.
+#[inline]
+pub(super) fn integer(text: &[u8]) -> Result<i64, BadArgument> {
+    number::parse_i64(text).ok_or(BadArgument::Integer)
+}
+
+/// Writes the integer or the error as the reply.
+#[inline]
+pub(super) fn write_integer(result: Result<i64, BadArgument>, reply: &mut Reply<'_>) {
+    match result {
+        Ok(value) => reply.integer(value),
+        Err(error) => error.write(reply),
+    }
+}

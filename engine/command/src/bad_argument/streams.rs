@@ -1,0 +1,87 @@
+//! Error replies of the stream commands, with the error texts of Redis where it has the error too.
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum BadStream {
+    #[error("ERR Invalid stream ID specified as stream command argument")]
+    Id,
+    #[error("ERR invalid {0} ID for the interval")]
+    Interval(&'static str),
+    #[error("ERR The ID specified in XADD must be greater than 0-0")]
+    ZeroId,
+    #[error("ERR The ID specified in XADD is equal or smaller than the target stream top item")]
+    IdNotIncreasing,
+    #[error("ERR The stream has exhausted the last possible ID, unable to add more items")]
+    Exhausted,
+    #[error("ERR The {0} argument must be >= 0.")]
+    Negative(&'static str),
+    #[error("ERR syntax error, MAXLEN and MINID options at the same time are not compatible")]
+    TwoThresholds,
+    #[error("ERR syntax error, XTRIM must be called with a trimming strategy")]
+    NoThreshold,
+    #[error("ERR syntax error, LIMIT cannot be used without {0}")]
+    LimitWithout(&'static str),
+    #[error("ERR entries_added must be positive")]
+    EntriesAdded,
+    #[error("ERR The ID specified in XSETID is smaller than {0}")]
+    IdBelow(&'static str),
+    #[error("ERR The entries_added specified in XSETID is smaller than the target stream length")]
+    EntriesAddedTooSmall,
+
+    #[error(
+        "ERR Unbalanced '{0}' list of streams: for each stream key an ID or '{1}' must be \
+         specified."
+    )]
+    Unbalanced(&'static str, char),
+    #[error("ERR The {0} option is only supported by XREADGROUP. You called XREAD instead.")]
+    OnlyInXreadgroup(&'static str),
+    #[error("ERR Missing GROUP option for XREADGROUP")]
+    MissingGroupOption,
+    #[error(
+        "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history \
+         of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ \
+         ID would just return an empty result set."
+    )]
+    LastIdInXreadgroup,
+    #[error(
+        "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
+         <consumer> option."
+    )]
+    NewIdInXread,
+
+    #[error("NOGROUP No such key '{key}' or consumer group '{group}'{context}")]
+    NoKeyOrGroup { key: String, group: String, context: &'static str },
+    #[error("NOGROUP No such consumer group '{group}' for key name '{key}'")]
+    NoGroup { key: String, group: String },
+    #[error("BUSYGROUP Consumer Group name already exists")]
+    GroupExists,
+    #[error(
+        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want \
+         to use the MKSTREAM option to create an empty stream automatically."
+    )]
+    NoStream,
+    #[error("ERR value for ENTRIESREAD must be positive or -1")]
+    EntriesRead,
+    #[error("ERR unknown subcommand or wrong number of arguments for '{0}'. Try {1} HELP.")]
+    Subcommand(String, &'static str),
+    #[error("ERR Invalid {0} argument for {1}")]
+    Argument(&'static str, &'static str),
+    #[error("ERR Unrecognized XCLAIM option '{0}'")]
+    ClaimOption(String),
+    #[error("ERR COUNT must be > 0")]
+    Count,
+
+    #[error("ERR BLOCK is not supported: poll without it")]
+    Block,
+    #[error("ERR group and consumer names are limited to {0} bytes")]
+    NameTooLong(usize),
+    #[error("ERR the fields of a stream entry are limited to {0} bytes in total")]
+    EntryTooLong(usize),
+    #[error("ERR the reply is longer than {0} bytes: request fewer entries with COUNT")]
+    ReplyTooLong(usize),
+}
+
+/// The start of a client's argument, to be quoted in an error message.
+pub(crate) fn truncate_for_error(word: &[u8]) -> String {
+    const BYTES_MAX: usize = 1024;
+    String::from_utf8_lossy(&word[..word.len().min(BYTES_MAX)]).into_owned()
+}

@@ -1,0 +1,89 @@
+//! BITCOUNT and BITPOS, which scan a range of bits.
+
+use std::ops::Range;
+
+use piccolo_resp::Args;
+
+use crate::bad_argument::{BadArgument, integer};
+use crate::collections::arguments::match_keyword;
+use crate::collections::call::{Call, Outcome};
+
+/// `key [first last [BYTE | BIT]]`. As in Redis, the range is parsed only if the key exists.
+pub(super) fn bitcount(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (args, entry) = (call.args, call.keyspace.string(call.key)?);
+    let string = entry.map_or(&b""[..], |entry| entry.value);
+    let bits = match args.len() {
+        len if len == 2 || entry.is_none() => 0..8 * string.len(),
+        4 | 5 => match (integer(args.get(2))?, integer(args.get(3))?) {
+            (first @ ..0, last) if first > last => 0..0,
+            (first, last) => bits_between(first, last, unit(args, 4)?, string),
+        },
+        _ => return Err(BadArgument::Syntax),
+    };
+    let [before, bytes, after] = split(bits);
+    let (words, rest) = string[bytes].as_chunks();
+    let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
+    let in_rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
+    let in_partial_bytes = before.chain(after).filter(|at| is_set(string, *at)).count();
+    call.reply.count((in_words + in_rest) as usize + in_partial_bytes);
+    Ok(())
+}
+
+/// `key bit [first [last [BYTE | BIT]]]`. Without `last`, the string counts as zero-padded.
+pub(super) fn bitpos(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let args = call.args;
+    let wanted @ (0 | 1) = integer(args.get(2))? else { return Err(BadArgument::BitNotZeroOrOne) };
+    let Some(entry) = call.keyspace.string(call.key)? else {
+        call.reply.integer(-wanted);
+        return Ok(());
+    };
+    if args.len() > 6 {
+        return Err(BadArgument::Syntax);
+    }
+    let number = |at, default| if at < args.len() { integer(args.get(at)) } else { Ok(default) };
+    let (first, unit, last) = (number(3, 0)?, unit(args, 5)?, number(4, -1)?);
+    let bits = bits_between(first, last, unit, entry.value);
+    let first_padding_bit = (wanted == 0 && args.len() < 5 && !bits.is_empty()).then_some(bits.end);
+    call.reply.integer(
+        find(entry.value, bits, wanted == 1).or(first_padding_bit).map_or(-1, |at| at as i64),
+    );
+    Ok(())
+}
+
+fn find(string: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
+    let [before, bytes, _] = split(bits.clone());
+    let skipped_byte = if wanted { 0 } else { u8::MAX };
+    let skipped = string[bytes].iter().take_while(|byte| **byte == skipped_byte).count();
+    let remaining = before.end + 8 * skipped..bits.end;
+    before.chain(remaining).find(|at| is_set(string, *at) == wanted)
+}
+
+/// Parses the optional `BYTE | BIT` argument at `index`. Returns the bits per unit of the range.
+fn unit(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
+    if index < args.len() {
+        match_keyword(args.get(index), [("byte", 8), ("bit", 1)])
+    } else {
+        Ok(8)
+    }
+}
+
+/// Converts an inclusive range of units to a range of bits. Negative indices count from the end of
+/// the string and are clamped to its start.
+fn bits_between(first: i64, last: i64, unit: usize, string: &[u8]) -> Range<usize> {
+    let units = 8 * string.len() / unit;
+    let from_start = |at: i64| (if at < 0 { at + units as i64 } else { at }).max(0) as usize;
+    let end = units.min(from_start(last) + 1);
+    from_start(first).min(end) * unit..end * unit
+}
+
+/// Splits a range of bits into the leading bits, the whole bytes (as byte indices), and the
+/// trailing bits.
+fn split(Range { start, end }: Range<usize>) -> [Range<usize>; 3] {
+    let first = start.next_multiple_of(8).min(end);
+    let last = (end - end % 8).max(first);
+    [start..first, first / 8..last / 8, last..end]
+}
+
+fn is_set(string: &[u8], at: usize) -> bool {
+    string[at / 8] & 0x80 >> (at % 8) != 0
+}

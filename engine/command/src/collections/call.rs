@@ -1,0 +1,44 @@
+//! The calling convention of the handlers for collections, bitmaps and streams.
+
+use piccolo_resp::{Args, Reply};
+use piccolo_store::keyspace::{Key, Keyspace};
+
+use crate::bad_argument::BadArgument;
+use crate::key_at;
+
+/// `Ok` if the handler has written its reply. After `Err` it has changed nothing.
+pub(crate) type Outcome = Result<(), BadArgument>;
+
+/// A handler's context: the arguments, the first of them as a key, the keyspace and the reply.
+pub(crate) struct Call<'a, 'k, 'r> {
+    pub(crate) args: &'a Args<'a>,
+    pub(crate) key: Key<'a>,
+    pub(crate) keyspace: &'a mut Keyspace<'k>,
+    pub(crate) reply: &'a mut Reply<'r>,
+}
+
+/// Runs `handler`. If it fails, replaces its partial reply with the error.
+#[inline]
+pub(crate) fn answer(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    handler: impl FnOnce(&mut Call<'_, '_, '_>) -> Outcome,
+) {
+    let (key, start) = (key_at(args, keyspace, 1), reply.written());
+    if let Err(error) = handler(&mut Call { args, key, keyspace, reply }) {
+        reply.truncate(start);
+        error.write(reply);
+    }
+}
+
+/// Builds the `Place::Slot` of a table row from a handler and its arguments after the [`Call`].
+macro_rules! slot {
+    ($handler:path $(, $given:expr)*) => {
+        $crate::spec::Place::Slot(|args, keyspace, reply| {
+            use $crate::collections::call::answer;
+            answer(args, keyspace, reply, |call| $handler(call $(, $given)*));
+        })
+    };
+}
+pub(crate) use slot;

@@ -1,0 +1,149 @@
+//! The list commands.
+
+use piccolo_store::collection::Editor;
+use piccolo_store::collection::Kind::List;
+
+use super::arguments::End::{self, Head, Tail};
+use super::arguments::{Indices, index, optional_count};
+use super::call::{Call, Outcome, slot};
+use super::common::len;
+use super::pop;
+use super::reply_format::ReplyFormat;
+use super::search::{linsert, lpos, lrem};
+use crate::bad_argument::BadArgument;
+use crate::key_at;
+use crate::row::commands;
+use crate::spec::Command;
+
+pub(crate) const ROWS: &[Command] = commands! {
+    "lpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Head),
+        "Prepend elements to a list";
+    "rpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Tail),
+        "Append elements to a list";
+    "lpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Head),
+        "Prepend elements to a list, only if it exists";
+    "rpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Tail),
+        "Append elements to a list, only if it exists";
+    "lpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(pop_elements, Head, "lpop"),
+        "Pop elements from the head of a list";
+    "rpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(pop_elements, Tail, "rpop"),
+        "Pop elements from the tail of a list";
+    "llen" 2 [READONLY FAST] (1 1 1) List "1.0.0" slot!(len, List),
+        "Count the elements of a list";
+    "lindex" 3 [READONLY] (1 1 1) List "1.0.0" slot!(lindex),
+        "Get the element at an index";
+    "lrange" 4 [READONLY] (1 1 1) List "1.0.0" slot!(lrange),
+        "Get the elements between two indices";
+    "lpos" -3 [READONLY] (1 1 1) List "6.0.6" slot!(lpos),
+        "Find the indices of an element";
+    "lset" 4 [WRITE DENYOOM] (1 1 1) List "1.0.0" slot!(lset),
+        "Replace the element at an index";
+    "linsert" 5 [WRITE DENYOOM] (1 1 1) List "2.2.0" slot!(linsert),
+        "Insert an element before or after another";
+    "lrem" 4 [WRITE] (1 1 1) List "1.0.0" slot!(lrem),
+        "Remove occurrences of an element";
+    "ltrim" 4 [WRITE] (1 1 1) List "1.0.0" slot!(ltrim),
+        "Keep only the elements between two indices";
+    "lmove" 5 [WRITE DENYOOM] (1 2 1) List "6.2.0" slot!(lmove),
+        "Pop an element from one list and push it to another";
+    "rpoplpush" 3 [WRITE DENYOOM] (1 2 1) List "1.2.0" slot!(move_element, Tail, Head),
+        "Move an element from the tail of one list to the head of another";
+};
+
+fn push(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+    let len = call.keyspace.alter(call.key, List, |list| {
+        call.args.iter().skip(2).for_each(|element| push_element(list, end, element));
+        list.read().len()
+    })?;
+    call.reply.count(len);
+    Ok(())
+}
+
+fn push_if_exists(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+    if call.keyspace.collection(call.key, List)?.is_empty() {
+        call.reply.count(0);
+        return Ok(());
+    }
+    push(call, end)
+}
+
+fn push_element(list: &mut Editor<'_>, end: End, element: &[u8]) {
+    list.insert(if end == Head { 0 } else { list.read().len() }, element);
+}
+
+/// `key [count]`
+fn pop_elements(call: &mut Call<'_, '_, '_>, end: End, command: &'static str) -> Outcome {
+    if call.args.len() > 3 {
+        return Err(BadArgument::Arity(command));
+    }
+    let count = optional_count(call.args)?;
+    call.keyspace.alter(call.key, List, |list| match count {
+        Some(_) if list.read().is_empty() => {
+            call.reply.null_array();
+            Ok(())
+        }
+        Some(count) => pop::pop_many(list, end, count, ReplyFormat::NAMES, call.reply),
+        None => pop::pop_one(list, end, call.reply),
+    })?
+}
+
+fn lindex(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let list = call.keyspace.collection(call.key, List)?;
+    // Redis parses the index only if the key exists.
+    let index = if list.is_empty() { None } else { index(call.args.get(2), list.len())? };
+    call.reply.bulk_or_null(index.and_then(|index| list.at(index)).map(|element| element.name));
+    Ok(())
+}
+
+fn lrange(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let indices = Indices::parse(call.args.get(2), call.args.get(3))?;
+    let list = call.keyspace.collection(call.key, List)?;
+    ReplyFormat::NAMES.write(list.range(indices.to_range(list.len())), call.reply)
+}
+
+fn lset(call: &mut Call<'_, '_, '_>) -> Outcome {
+    call.keyspace.alter(call.key, List, |list| {
+        if list.read().is_empty() {
+            return Err(BadArgument::NoSuchKey);
+        }
+        let index = index(call.args.get(2), list.read().len())?.ok_or(BadArgument::Index)?;
+        list.replace(index, call.args.get(3));
+        call.reply.ok();
+        Ok(())
+    })?
+}
+
+fn ltrim(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let indices = Indices::parse(call.args.get(2), call.args.get(3))?;
+    call.keyspace.alter(call.key, List, |list| {
+        let len = list.read().len();
+        let kept = indices.to_range(len);
+        // As in Redis, WATCH sees a modification even if no element is removed.
+        list.touch();
+        list.cut(kept.end..len);
+        list.cut(0..kept.start);
+    })?;
+    call.reply.ok();
+    Ok(())
+}
+
+/// `source destination LEFT | RIGHT LEFT | RIGHT`
+fn lmove(call: &mut Call<'_, '_, '_>) -> Outcome {
+    move_element(call, End::of_list(call.args.get(3))?, End::of_list(call.args.get(4))?)
+}
+
+/// Pushes before it pops. So an error at the destination changes nothing, and a list that is both
+/// source and destination never becomes empty and keeps its TTL.
+fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> Outcome {
+    let destination = key_at(call.args, call.keyspace, 2);
+    let source = call.keyspace.collection(call.key, List)?;
+    let element = source.at(from.index(0, source.len())).map(|element| element.name.to_vec());
+    if let Some(element) = &element {
+        call.keyspace.alter(destination, List, |list| push_element(list, to, element))?;
+        call.keyspace.alter(call.key, List, |list| {
+            list.cut(from.take_range(0..list.read().len(), 0, 1));
+        })?;
+    }
+    call.reply.bulk_or_null(element.as_deref());
+    Ok(())
+}

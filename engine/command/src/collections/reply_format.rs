@@ -1,0 +1,166 @@
+//! Array, set and map replies of collection elements. A reply is measured before it is written, so
+//! that an oversized reply costs no memory and little time.
+
+use std::ops::Range;
+
+use piccolo_resp::reply::{DOUBLE_BYTES_MAX, REPLY_BYTES_MAX, Reply, bulk_bytes};
+use piccolo_schema::limits::COMMAND_BYTES_MAX;
+use piccolo_store::collection::{Collection, Element};
+
+use super::arguments::End;
+use super::call::Outcome;
+use crate::bad_argument::BadArgument;
+
+/// Maximum size of a reply with popped elements. The longest element fits, and the reply fits in
+/// one frame between nodes. A longer reply would be lost, and its elements with it.
+const POPPED_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+
+/// The format in which elements are written to a reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplyFormat {
+    aggregate: Aggregate,
+    parts: ElementParts,
+    is_popped: bool,
+}
+
+/// The RESP aggregate that holds the elements.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Aggregate {
+    Array,
+    Set,
+    Map,
+    /// One array with both parts of each element.
+    Flat,
+    /// An array of arrays.
+    Pairs,
+    /// `Pairs` in RESP3, `Flat` in RESP2.
+    PairsInResp3,
+}
+
+/// Which parts of an element are written.
+#[derive(Clone, Copy, Debug)]
+enum ElementParts {
+    Name,
+    Value,
+    NameAndValue,
+    NameAndScore,
+    NameAndScoreText,
+}
+
+impl ReplyFormat {
+    pub(crate) const NAMES: Self = Self::new(Aggregate::Array, ElementParts::Name);
+    pub(crate) const SET: Self = Self::new(Aggregate::Set, ElementParts::Name);
+    pub(crate) const SCORED: Self = Self::new(Aggregate::PairsInResp3, ElementParts::NameAndScore);
+    pub(crate) const SCORED_PAIRS: Self = Self::new(Aggregate::Pairs, ElementParts::NameAndScore);
+    pub(super) const SCORED_FLAT: Self = Self::new(Aggregate::Flat, ElementParts::NameAndScore);
+    pub(super) const SCORED_AS_TEXT: Self =
+        Self::new(Aggregate::Flat, ElementParts::NameAndScoreText);
+    pub(super) const VALUES: Self = Self::new(Aggregate::Array, ElementParts::Value);
+    pub(super) const MAP: Self = Self::new(Aggregate::Map, ElementParts::NameAndValue);
+    pub(super) const FIELDS: Self = Self::new(Aggregate::PairsInResp3, ElementParts::NameAndValue);
+    pub(super) const FIELDS_FLAT: Self = Self::new(Aggregate::Flat, ElementParts::NameAndValue);
+
+    const fn new(aggregate: Aggregate, parts: ElementParts) -> Self {
+        Self { aggregate, parts, is_popped: false }
+    }
+
+    /// The same format with the size limit for popped elements.
+    pub(super) fn popped(self) -> Self {
+        Self { is_popped: true, ..self }
+    }
+
+    /// Writes the elements at `indices`, starting at the end `from`.
+    pub(super) fn write_range(
+        self,
+        collection: Collection<'_>,
+        indices: Range<usize>,
+        from: End,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        match from {
+            End::Head => self.write(collection.range(indices), reply),
+            End::Tail => self.write(collection.range_back(indices), reply),
+        }
+    }
+
+    /// Writes `elements`. If they are too long, fails and writes nothing.
+    pub(crate) fn write<'e>(
+        self,
+        elements: impl Iterator<Item = Element<'e>> + Clone,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let lengths = elements.clone().map(|element| self.parts.bytes(element));
+        let count = if self.is_popped {
+            count_within(reply.budget(POPPED_BYTES_MAX), lengths, BadArgument::PopTooLong)?
+        } else {
+            count_fitting(lengths, reply)?
+        };
+        let in_pairs = self.aggregate == Aggregate::Pairs
+            || self.aggregate == Aggregate::PairsInResp3 && reply.resp3();
+        match self.aggregate {
+            Aggregate::Set => reply.set(count),
+            Aggregate::Map => reply.map(count),
+            Aggregate::Flat | Aggregate::PairsInResp3 if !in_pairs => reply.array(2 * count),
+            _ => reply.array(count),
+        }
+        for element in elements {
+            if in_pairs {
+                reply.array(2);
+            }
+            self.parts.write(element, reply);
+        }
+        Ok(())
+    }
+}
+
+impl ElementParts {
+    /// An upper bound on the reply bytes of `element`.
+    fn bytes(self, element: Element<'_>) -> usize {
+        const PAIR: usize = "*2\r\n".len();
+        let (name, value) = (bulk_bytes(element.name.len()), bulk_bytes(element.value.len()));
+        match self {
+            Self::Name => name,
+            Self::Value => value,
+            Self::NameAndValue => PAIR + name + value,
+            Self::NameAndScore | Self::NameAndScoreText => PAIR + name + DOUBLE_BYTES_MAX,
+        }
+    }
+
+    fn write(self, element: Element<'_>, reply: &mut Reply<'_>) {
+        if !matches!(self, Self::Value) {
+            reply.bulk(element.name);
+        }
+        match self {
+            Self::Name => {}
+            Self::Value | Self::NameAndValue => reply.bulk(element.value),
+            Self::NameAndScore => reply.double(element.score()),
+            Self::NameAndScoreText => reply.double_as_text(element.score()),
+        }
+    }
+}
+
+/// Counts the items, given their lengths in bytes. Fails if they do not all fit in `reply`.
+pub(crate) fn count_fitting(
+    lengths: impl Iterator<Item = usize>,
+    reply: &Reply<'_>,
+) -> Result<usize, BadArgument> {
+    count_within(reply.budget(REPLY_BYTES_MAX), lengths, BadArgument::ReplyTooLong)
+}
+
+fn count_within(
+    capacity: usize,
+    mut lengths: impl Iterator<Item = usize>,
+    make_error: fn(usize) -> BadArgument,
+) -> Result<usize, BadArgument> {
+    let fit = |(count, left): (usize, usize), bytes| Some((count + 1, left.checked_sub(bytes)?));
+    lengths.try_fold((0, capacity), fit).map(|(count, _)| count).ok_or_else(|| make_error(capacity))
+}
+
+/// Writes one element that is about to be popped. Fails if earlier replies of the same transaction
+/// have used up the size limit.
+pub(super) fn write_popped(name: &[u8], reply: &mut Reply<'_>) -> Outcome {
+    let length = std::iter::once(bulk_bytes(name.len()));
+    count_within(reply.budget(POPPED_BYTES_MAX), length, BadArgument::PopTooLong)?;
+    reply.bulk(name);
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The set commands.
+
+use piccolo_resp::number::parse_i64;
+use piccolo_store::collection::Kind::Set;
+
+use super::call::{Call, Outcome, slot};
+use super::common::{contains, len, remove};
+use super::random::{random_elements, spop};
+use super::reply_format::ReplyFormat;
+use super::scan::scan;
+use crate::key_at;
+use crate::row::commands;
+use crate::spec::Command;
+
+/// Redis returns a set of up to this many integers sorted (its intset encoding,
+/// `set-max-intset-entries`), and applications rely on that.
+pub(crate) const INTSET_ENTRIES_MAX: usize = 512;
+
+pub(crate) const ROWS: &[Command] = commands! {
+    "sadd" -3 [WRITE DENYOOM FAST] (1 1 1) Set "1.0.0" slot!(sadd),
+        "Add members to a set";
+    "srem" -3 [WRITE FAST] (1 1 1) Set "1.0.0" slot!(remove, Set),
+        "Remove members from a set";
+    "scard" 2 [READONLY FAST] (1 1 1) Set "1.0.0" slot!(len, Set),
+        "Count the members of a set";
+    "sismember" 3 [READONLY FAST] (1 1 1) Set "1.0.0" slot!(contains, Set),
+        "Determine whether a member is in a set";
+    "smismember" -3 [READONLY FAST] (1 1 1) Set "6.2.0" slot!(smismember),
+        "Determine which of several members are in a set";
+    "smembers" 2 [READONLY] (1 1 1) Set "1.0.0" slot!(smembers),
+        "Get all members of a set";
+    "srandmember" -2 [READONLY] (1 1 1) Set "1.0.0" slot!(random_elements, Set),
+        "Get random members";
+    "spop" -2 [WRITE FAST] (1 1 1) Set "1.0.0" slot!(spop),
+        "Pop random members";
+    "smove" 4 [WRITE FAST] (1 2 1) Set "1.0.0" slot!(smove),
+        "Move a member from one set to another";
+    "sscan" -3 [READONLY] (1 1 1) Set "2.8.0" slot!(scan, Set, ReplyFormat::NAMES),
+        "Iterate over the members of a set";
+};
+
+fn sadd(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let members = call.args.iter().skip(2);
+    let new = call.keyspace.alter(call.key, Set, |set| members.filter(|it| set.add(it)).count())?;
+    call.reply.count(new);
+    Ok(())
+}
+
+fn smembers(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let set = call.keyspace.collection(call.key, Set)?;
+    let are_integers = || set.iter().all(|member| parse_i64(member.name).is_some());
+    if !(set.is_large() && set.len() <= INTSET_ENTRIES_MAX && are_integers()) {
+        return ReplyFormat::SET.write(set.iter(), call.reply);
+    }
+    let mut members: Vec<_> = set.iter().collect();
+    members.sort_by_cached_key(|member| parse_i64(member.name));
+    ReplyFormat::SET.write(members.iter().copied(), call.reply)
+}
+
+fn smismember(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let set = call.keyspace.collection(call.key, Set)?;
+    call.reply.array(call.args.len() - 2);
+    for member in call.args.iter().skip(2) {
+        call.reply.integer(set.get(member).is_some().into());
+    }
+    Ok(())
+}
+
+/// `source destination member`
+fn smove(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (destination, member) = (key_at(call.args, call.keyspace, 2), call.args.get(3));
+    let source = call.keyspace.collection(call.key, Set)?;
+    let is_member = source.get(member).is_some();
+    if is_member && destination.bytes != call.key.bytes {
+        // Add first, since that step can fail.
+        call.keyspace.alter(destination, Set, |set| set.add(member))?;
+        call.keyspace.alter(call.key, Set, |set| set.remove(member))?;
+    } else if !source.is_empty() {
+        // Redis checks the destination's type whenever the source exists.
+        call.keyspace.collection(destination, Set)?;
+    }
+    call.reply.integer(is_member.into());
+    Ok(())
+}

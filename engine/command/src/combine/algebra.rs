@@ -1,0 +1,145 @@
+//! Intersection, union and difference, for both sets and sorted sets.
+
+use std::collections::BTreeMap;
+
+use piccolo_store::collection::{Element, Kind};
+
+use super::error::CombineError;
+use super::source::Source;
+
+/// A member and its score.
+pub(super) type Member<'a> = (&'a [u8], f64);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Operator {
+    Intersection,
+    Union,
+    Difference,
+}
+
+/// The AGGREGATE option: how a member's scores from several sources are combined.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+/// A source and its factor from WEIGHTS. A member of a plain set has the score 1.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WeightedSource<'a> {
+    source: Source<'a>,
+    pub(super) weight: f64,
+}
+
+/// The sources of a set operation, at least one, and how their scores are aggregated.
+#[derive(Debug)]
+pub(super) struct SetOperation<'a> {
+    pub(super) inputs: Vec<WeightedSource<'a>>,
+    pub(super) aggregate: Aggregate,
+}
+
+impl<'a> SetOperation<'a> {
+    pub(super) fn new(sources: Vec<Source<'a>>) -> Self {
+        let inputs =
+            sources.into_iter().map(|source| WeightedSource { source, weight: 1.0 }).collect();
+        Self { inputs, aggregate: Aggregate::Sum }
+    }
+
+    /// The members of the result, in any order. Fails as soon as the result is known to have more
+    /// than `members_max` members.
+    pub(super) fn members(
+        self,
+        operator: Operator,
+        members_max: usize,
+    ) -> Result<Vec<Member<'a>>, CombineError> {
+        let mut lengths = self.inputs.iter().map(|input| input.source.len());
+        let members_min = match operator {
+            Operator::Intersection => None,
+            Operator::Union => lengths.max(),
+            Operator::Difference => lengths.next().map(|first| first.saturating_sub(lengths.sum())),
+        };
+        if members_min > Some(members_max) {
+            return Err(CombineError::TransferTooLarge);
+        }
+        let stop_at = members_max.saturating_add(1);
+        let members: Vec<_> = match operator {
+            Operator::Intersection => self.intersection().take(stop_at).collect(),
+            Operator::Union => self.union(stop_at),
+            Operator::Difference => self.difference(),
+        };
+        if members.len() > members_max { Err(CombineError::TransferTooLarge) } else { Ok(members) }
+    }
+
+    /// Iterates lazily over the smallest source, so the cost is at most that source's length.
+    pub(super) fn intersection(self) -> impl Iterator<Item = Member<'a>> {
+        let Self { inputs, aggregate } = self.sort_by_len();
+        inputs[0].members().filter_map(move |(name, first)| {
+            let join =
+                |score, input: &WeightedSource<'_>| Some(aggregate.join(score, input.score(name)?));
+            Some((name, inputs[1..].iter().try_fold(first, join)?))
+        })
+    }
+
+    /// Stops after `stop_at` members.
+    fn union(self, stop_at: usize) -> Vec<Member<'a>> {
+        let Self { inputs, aggregate } = self.sort_by_len();
+        let mut all = BTreeMap::new();
+        for (name, score) in inputs.into_iter().flat_map(WeightedSource::members) {
+            all.entry(name).and_modify(|old| *old = aggregate.join(*old, score)).or_insert(score);
+            if all.len() == stop_at {
+                break;
+            }
+        }
+        all.into_iter().collect()
+    }
+
+    fn difference(self) -> Vec<Member<'a>> {
+        let mut left: BTreeMap<_, _> = self.inputs[0].members().collect();
+        for WeightedSource { source, .. } in &self.inputs[1..] {
+            // Iterate over the smaller of the two.
+            if source.len() < left.len() {
+                source.iter().for_each(|element| _ = left.remove(element.name));
+            } else {
+                left.retain(|name, _| source.get(name).is_none());
+            }
+        }
+        left.into_iter().collect()
+    }
+
+    /// Sorts the sources by length. Redis adds scores in this order, which affects the rounding.
+    fn sort_by_len(mut self) -> Self {
+        self.inputs.sort_by_key(|input| input.source.len());
+        self
+    }
+}
+
+impl<'a> WeightedSource<'a> {
+    fn members(self) -> impl Iterator<Item = Member<'a>> {
+        self.source.iter().map(move |element| (element.name, nan_to_zero(self.weighted(element))))
+    }
+
+    fn score(self, name: &[u8]) -> Option<f64> {
+        self.source.get(name).map(|value| self.weighted(Element { name, value }))
+    }
+
+    fn weighted(self, element: Element<'_>) -> f64 {
+        if self.source.kind() == Kind::Set { self.weight } else { self.weight * element.score() }
+    }
+}
+
+impl Aggregate {
+    fn join(self, score: f64, next: f64) -> f64 {
+        match self {
+            Self::Sum => nan_to_zero(score + next),
+            Self::Min if next < score => next,
+            Self::Max if next > score => next,
+            Self::Min | Self::Max => score,
+        }
+    }
+}
+
+/// As in Redis, NaN (infinity times zero, or the sum of opposite infinities) becomes zero.
+fn nan_to_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}

@@ -1,0 +1,206 @@
+//! The internal `GATHER.*` commands: each slot's part in a cross-slot command such as SUNIONSTORE.
+//!
+//! The client's shard fetches the sources with `GATHER.GET` and sends them, with the command, to
+//! one slot, whose own sources are not transferred. If the destination is in that slot, the shard
+//! sends `GATHER.STORE`. Otherwise it sends `GATHER.READ`, and then `GATHER.PUT` if there is a
+//! result to store at a destination.
+
+use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::{Collection, Kind};
+use piccolo_store::keyspace::{Key, Keyspace};
+
+use super::combiners;
+use super::error::{CombineError, Outcome, run_or_write_error};
+use super::operands::{Operands, SET_KINDS};
+use super::packed::{PackedCollection, TransferSize, pack};
+use super::rows::ROWS;
+use crate::collections::arguments::{is_keyword, parse_non_negative};
+use crate::key_spec::KeySpec;
+use crate::spec::Command;
+
+/// How a command is executed when its keys are in several slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CrossSlotStrategy {
+    /// The sources are gathered in one slot.
+    Gathered,
+    /// The keys are tried one by one, until one yields elements (LMPOP, ZMPOP).
+    KeyByKey,
+}
+
+impl CrossSlotStrategy {
+    /// `None` if the command supports neither strategy.
+    pub fn of(command: &Command) -> Option<Self> {
+        match command.name {
+            "lmpop" | "zmpop" => Some(Self::KeyByKey),
+            name => combiners::find(name.as_bytes()).map(|_| Self::Gathered),
+        }
+    }
+}
+
+/// The argument index of the destination key of a gathered command, if it has one.
+pub fn destination(command: &Command, args: &Args<'_>) -> Option<usize> {
+    let is_second = command.keys == KeySpec::ONE_AND_STORE;
+    command.keys(args).nth(is_second.into()).filter(|_| command.is_write())
+}
+
+/// `GATHER.GET elements bytes key [key ...]`: replies with the total number of elements, then each
+/// key and its packed collection. If the collections exceed the given limits, replies only with
+/// their [weight](TransferSize::weight).
+pub(crate) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    run_or_write_error(reply, |reply| {
+        let mut budget = TransferSize { elements: number(args, 1)?, bytes: number(args, 2)? };
+        let keys: Vec<_> = args.iter().skip(3).map(|key| keyspace.key(key)).collect();
+        for key in &keys {
+            keyspace.get(*key);
+        }
+        let sources: Vec<_> = keys.into_iter().map(|key| source(key, keyspace)).collect();
+        let elements = sources.iter().map(|source| source.len()).sum();
+        let packed_sources = sources.iter().map(|source| pack(*source, &mut budget));
+        let Some(packed_sources) = packed_sources.collect::<Option<Vec<_>>>() else {
+            let bytes = sources.iter().map(|source| source.bytes()).sum();
+            reply.integer(TransferSize { elements, bytes }.weight() as i64);
+            return Ok(());
+        };
+        reply.array(1 + 2 * packed_sources.len());
+        reply.integer(elements as i64);
+        for (key, packed) in args.iter().skip(3).zip(packed_sources) {
+            reply.bulk(key);
+            reply.bulk(&packed);
+        }
+        Ok(())
+    });
+}
+
+/// The collection to transfer for `key`. An empty list stands for any wrong type: the command
+/// itself returns WRONGTYPE, after the argument checks that Redis does first.
+fn source<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Collection<'k> {
+    match keyspace.peek(key) {
+        Ok(None) => Collection::empty(Kind::Set),
+        Ok(Some(set)) if SET_KINDS.contains(&set.kind()) => set,
+        _ => Collection::empty(Kind::List),
+    }
+}
+
+/// `GATHER.READ count [key packed ...] command ...`
+pub(crate) fn read(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    run_or_write_error(reply, |reply| run(false, args, keyspace, reply));
+}
+
+/// `GATHER.STORE count [key packed ...] command ...`
+pub(crate) fn store(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    run_or_write_error(reply, |reply| run(true, args, keyspace, reply));
+}
+
+/// `GATHER.PUT key packed`: stores the collection and replies with its number of elements.
+pub(crate) fn put(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    run_or_write_error(reply, |reply| {
+        let result = PackedCollection::parse(args.get(2))?.to_collection(keyspace);
+        Operands::new(*args, keyspace).store(args.get(1), result, reply)
+    });
+}
+
+fn run(
+    stores: bool,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let name = 2 + 2 * number(args, 1)?.min(args.len());
+    let is_valid_call =
+        |row: &Command| is_keyword(args.get(name), row.name) && row.arity_ok(args.len() - name);
+    if name >= args.len() || !ROWS.iter().any(is_valid_call) {
+        return Err(CombineError::Malformed);
+    }
+    let opened = |index| Ok((args.get(index), PackedCollection::parse(args.get(index + 1))?));
+    let fetched = (2..name).step_by(2).map(opened).collect::<Result<_, CombineError>>()?;
+    let budget = (!stores).then_some(TransferSize::MAX);
+    combiners::run(Operands { args: args.starting_at(name), keyspace, fetched, budget }, reply)
+}
+
+fn number(args: &Args<'_>, index: usize) -> Result<usize, CombineError> {
+    parse_non_negative(args.get(index)).ok_or(CombineError::Malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_resp::{Limits, Parser};
+    use piccolo_schema::ids::{ClusterId, Version};
+    use piccolo_schema::time::UnixMillis;
+    use piccolo_store::collection::Editor;
+    use piccolo_store::collection::steps::steps_of;
+    use piccolo_store::{KeyHasher, Tables};
+
+    use super::*;
+    use crate::spec::Handler;
+
+    fn run_line(tables: &mut Tables, handler: Handler, line: &str) -> String {
+        let (line, mut spans, mut out) = (format!("{line}\n").into_bytes(), Vec::new(), Vec::new());
+        Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
+        let (hasher, version) = (KeyHasher::new(ClusterId(7)), Version::unpacked(1 << 40));
+        let keyspace = &mut Keyspace::new(tables, hasher, UnixMillis(1), version, None);
+        handler(&Args::new(&line, &spans), keyspace, &mut Reply::new(&mut out, false));
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn gather_get_returns_a_collection_only_within_both_limits() {
+        let (tables, packed) = (&mut Tables::new(), "\x03\x02a\x02b");
+        assert_eq!(run_line(tables, put, &format!("put k {packed}")), ":2\r\n");
+        assert!(run_line(tables, get, "get 2 2 k").ends_with(&format!("{packed}\r\n")));
+        for line in ["get 1 2 k", "get 2 1 k", "get 3 99 k k"] {
+            assert!(run_line(tables, get, line).starts_with(':'), "{line}");
+        }
+    }
+
+    #[test]
+    fn malformed_gather_requests_are_refused() {
+        let counts = ["x sinter a", "1 sinter a", "9223372036854775807 sinter a"];
+        let commands = ["0 get a", "0 zrangestore a", "0 lmpop 1 a left"];
+        let packed_sources = ["1 a x sinter a", "1 a \x03\x08a sinter a"];
+        for line in [&counts[..], &commands, &packed_sources].concat() {
+            let reply = run_line(&mut Tables::new(), store, &format!("store {line}"));
+            assert_eq!(reply, "-ERR malformed request\r\n", "{line}");
+        }
+    }
+
+    #[test]
+    fn a_result_too_large_to_transfer_is_refused_before_it_is_built() {
+        let tables = &mut Tables::new();
+        let mut run_with_budget = |line: &str| {
+            let (line, mut spans, mut out) = (format!("{line}\n").into_bytes(), Vec::new(), vec![]);
+            Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
+            let hasher = KeyHasher::new(ClusterId(7));
+            let keyspace = &mut Keyspace::new(tables, hasher, UnixMillis(1), Version::ZERO, None);
+            for (key, kind, first) in [(b"a", Kind::Set, 0), (b"z", Kind::SortedSet, 100)] {
+                let fill = |editor: &mut Editor<'_>| {
+                    for name in (first..first + 600).map(|number: u32| number.to_string()) {
+                        match kind {
+                            Kind::Set => _ = editor.add(name.as_bytes()),
+                            _ => _ = editor.set_score(name.as_bytes(), 1.0),
+                        }
+                    }
+                };
+                keyspace.replace(keyspace.key(key), kind, fill).unwrap();
+            }
+            let budget = Some(TransferSize { elements: 400, ..TransferSize::MAX });
+            let operands = Operands { budget, ..Operands::new(Args::new(&line, &spans), keyspace) };
+            steps_of(|| combiners::run(operands, &mut Reply::new(&mut out, false)))
+        };
+        for (line, steps_max) in [
+            ("zunionstore d 2 a z", 0),
+            ("sunionstore d a none", 0),
+            ("sdiffstore d a none", 0),
+            ("zrangestore d z 0 -1", 0),
+            ("sort a store d", 0),
+            ("sort a limit 0 300 get # get # store d", 0),
+            ("sinterstore d a a", 401),
+        ] {
+            let (outcome, steps) = run_with_budget(line);
+            assert_eq!(outcome, Err(CombineError::TransferTooLarge), "{line}");
+            assert!(steps <= steps_max, "{line}: {steps} steps");
+        }
+        for line in ["zdiffstore d 2 a z", "zrangestore d z 0 399", "sort a limit 9 400 store d"] {
+            assert_eq!(run_with_budget(line).0, Ok(()), "{line}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Access to a command's source keys and destination key, in this slot or in other slots.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::{Collection, CollectionError, Kind, OwnedCollection};
+use piccolo_store::keyspace::{Key, Keyspace};
+
+use super::error::{CombineError, Outcome};
+use super::packed::{PackedCollection, TransferSize, pack};
+use super::source::Source;
+use crate::key_at;
+
+/// The source types of the sorted set operations. No other type is fetched from another slot.
+pub(super) const SET_KINDS: &[Kind] = &[Kind::Set, Kind::SortedSet];
+
+/// A command's arguments, its slot's keyspace, and the sources fetched from other slots.
+pub(super) struct Operands<'a, 'k> {
+    pub(super) args: Args<'a>,
+    pub(super) keyspace: &'a mut Keyspace<'k>,
+    /// The sources fetched from other slots, by key.
+    pub(super) fetched: BTreeMap<&'a [u8], PackedCollection<'a>>,
+    /// The size limit of the result, if the destination is in another slot.
+    pub(super) budget: Option<TransferSize>,
+}
+
+impl<'a, 'k> Operands<'a, 'k> {
+    /// The operands of a command whose keys are all in this slot.
+    pub(super) fn new(args: Args<'a>, keyspace: &'a mut Keyspace<'k>) -> Self {
+        Self { args, keyspace, fetched: BTreeMap::new(), budget: None }
+    }
+
+    /// The collections at the keys with these argument indices. Each key must be missing or hold
+    /// one of `kinds`. Also returns the keyspace, because the sources keep it borrowed.
+    pub(super) fn sources(
+        &mut self,
+        indices: Range<usize>,
+        kinds: &[Kind],
+    ) -> Result<(Vec<Source<'_>>, &Keyspace<'k>), CollectionError> {
+        let keys: Vec<_> = indices.map(|index| key_at(&self.args, self.keyspace, index)).collect();
+        for key in keys.iter().filter(|key| !self.fetched.contains_key(key.bytes)) {
+            self.keyspace.get(*key);
+        }
+        let source = |key: Key<'_>| match self.fetched.get(key.bytes) {
+            Some(packed) if kinds.contains(&packed.kind) => Ok(Source::Fetched(packed)),
+            Some(_) => Err(CollectionError::WrongType),
+            None => self.peek(key, kinds).map(Source::Local),
+        };
+        Ok((keys.into_iter().map(source).collect::<Result<_, _>>()?, self.keyspace))
+    }
+
+    /// Like [`Self::sources`], for one key of this slot. A command with a single source always
+    /// executes in that source's slot.
+    pub(super) fn local_source(
+        &mut self,
+        index: usize,
+        kinds: &[Kind],
+    ) -> Result<(Collection<'_>, &Keyspace<'k>), CollectionError> {
+        let key = key_at(&self.args, self.keyspace, index);
+        self.keyspace.get(key);
+        Ok((self.peek(key, kinds)?, self.keyspace))
+    }
+
+    /// Maximum number of elements in a stored result. Commands check it before doing the work.
+    pub(super) fn stored_max(&self) -> usize {
+        self.budget.map_or(usize::MAX, |budget| budget.elements)
+    }
+
+    fn peek(&self, key: Key<'_>, kinds: &[Kind]) -> Result<Collection<'_>, CollectionError> {
+        let found = self.keyspace.peek(key)?.unwrap_or(Collection::empty(kinds[0]));
+        if kinds.contains(&found.kind()) { Ok(found) } else { Err(CollectionError::WrongType) }
+    }
+
+    /// Replaces the destination's value with `result` and replies with its length. If the
+    /// destination is in another slot, replies with the packed result instead.
+    pub(super) fn store(
+        &mut self,
+        destination: &[u8],
+        result: OwnedCollection,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        if let Some(mut budget) = self.budget {
+            reply.bulk(&pack(result.read(), &mut budget).ok_or(CombineError::TransferTooLarge)?);
+        } else {
+            reply.integer(result.read().len() as i64);
+            self.keyspace.store(self.keyspace.key(destination), result)?;
+        }
+        Ok(())
+    }
+}

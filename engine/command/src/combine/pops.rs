@@ -1,0 +1,63 @@
+//! LMPOP and ZMPOP: `numkeys key [key ...] end [COUNT count]`.
+
+use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::Kind;
+use piccolo_store::keyspace::Keyspace;
+
+use super::counts::parse_positive;
+use super::error::{CombineError, Outcome, SYNTAX, run_or_write_error};
+use crate::collections::arguments::{End, is_keyword, match_keyword};
+use crate::collections::pop;
+use crate::collections::reply_format::ReplyFormat;
+use crate::key_at;
+use crate::key_spec::keys_after_count;
+
+pub(super) fn lmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    run_or_write_error(reply, |reply| pop_first(Kind::List, args, keyspace, reply));
+}
+
+pub(super) fn zmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    run_or_write_error(reply, |reply| pop_first(Kind::SortedSet, args, keyspace, reply));
+}
+
+fn pop_first(
+    kind: Kind,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    parse_positive(args.get(1), "numkeys")?;
+    let keys = keys_after_count(args, 1).ok_or(SYNTAX)?;
+    let mut options = args.iter().skip(keys.end);
+    let end = options.next().ok_or(SYNTAX)?;
+    let (end, format) = match kind {
+        Kind::List => (End::of_list(end)?, ReplyFormat::NAMES),
+        _ => (
+            match_keyword(end, [("min", End::Head), ("max", End::Tail)])?,
+            ReplyFormat::SCORED_PAIRS,
+        ),
+    };
+    let count = count(options)?;
+    for index in keys {
+        let key = key_at(args, keyspace, index);
+        if !keyspace.collection(key, kind)?.is_empty() {
+            reply.array(2);
+            reply.bulk(key.bytes);
+            keyspace
+                .alter(key, kind, |editor| pop::pop_many(editor, end, count, format, reply))??;
+            return Ok(());
+        }
+    }
+    reply.null_array();
+    Ok(())
+}
+
+/// `[COUNT count]`
+fn count<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<usize, CombineError> {
+    let Some(option) = words.next() else { return Ok(1) };
+    let count = parse_positive(
+        words.next().filter(|_| is_keyword(option, "count")).ok_or(SYNTAX)?,
+        "count",
+    )?;
+    if words.next().is_some() { Err(SYNTAX) } else { Ok(count) }
+}

@@ -1,0 +1,55 @@
+//! SINTER, SUNION, SDIFF, their STORE variants, and SINTERCARD.
+
+use piccolo_resp::{Reply, number};
+use piccolo_store::collection::{Element, Kind};
+
+use super::algebra::{Operator, SetOperation};
+use super::counts::{limit, parse_positive};
+use super::error::{CombineError, Outcome};
+use super::operands::Operands;
+use crate::collections::reply_format::ReplyFormat;
+use crate::collections::sets::INTSET_ENTRIES_MAX;
+use crate::key_spec::keys_after_count;
+
+/// `key [key ...]`
+pub(super) fn write_result(
+    operator: Operator,
+    operands: &mut Operands<'_, '_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let (sources, _) = operands.sources(1..operands.args.len(), &[Kind::Set])?;
+    let mut members = SetOperation::new(sources).members(operator, usize::MAX)?;
+    if members.len() <= INTSET_ENTRIES_MAX {
+        members.sort_by_cached_key(|(name, _)| number::parse_i64(name));
+    }
+    Ok(ReplyFormat::SET
+        .write(members.iter().map(|(name, _)| Element { name, value: b"" }), reply)?)
+}
+
+/// `destination key [key ...]`
+pub(super) fn store(
+    operator: Operator,
+    operands: &mut Operands<'_, '_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let members_max = operands.stored_max();
+    let (sources, keyspace) = operands.sources(2..operands.args.len(), &[Kind::Set])?;
+    let members = SetOperation::new(sources).members(operator, members_max)?;
+    let (result, ()) = keyspace.build(Kind::Set, |editor| {
+        for (name, _) in members {
+            editor.add(name);
+        }
+    });
+    operands.store(operands.args.get(1), result, reply)
+}
+
+/// `numkeys key [key ...] [LIMIT count]`
+pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    let args = operands.args;
+    parse_positive(args.get(1), "numkeys")?;
+    let keys = keys_after_count(&args, 1).ok_or(CombineError::TooFewKeys)?;
+    let limit = limit(args.iter().skip(keys.end))?;
+    let (sources, _) = operands.sources(keys, &[Kind::Set])?;
+    reply.integer(SetOperation::new(sources).intersection().take(limit).count() as i64);
+    Ok(())
+}

@@ -1,0 +1,195 @@
+//! SORT and `SORT_RO`.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use piccolo_resp::reply::bulk_bytes;
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_store::collection::{Collection, Element, Kind};
+use piccolo_store::keyspace::Keyspace;
+
+use super::error::{CombineError, Outcome, SYNTAX};
+use super::operands::Operands;
+use super::pattern::Pattern;
+use crate::bad_argument::integer;
+use crate::collections::arguments::is_keyword;
+use crate::collections::reply_format::count_fitting;
+use crate::collections::score;
+
+/// Maximum total bytes that GET patterns may yield: a short command can refer to one long value
+/// many times.
+const FOUND_BYTES_MAX: usize = VALUE_BYTES_MAX;
+
+/// `[BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`
+struct Options<'a> {
+    /// `None` if the elements are not sorted (BY with a pattern that has no `*`).
+    by: Option<Pattern<'a>>,
+    offset: usize,
+    count: usize,
+    gets: Vec<Pattern<'a>>,
+    is_descending: bool,
+    is_alpha: bool,
+    destination: Option<&'a [u8]>,
+}
+
+/// The sort key of an element.
+#[derive(PartialEq, PartialOrd)]
+enum SortKey<'a> {
+    /// Ties between numbers are broken by comparing the elements.
+    Number(f64, &'a [u8]),
+    Text(Option<&'a [u8]>),
+}
+
+pub(super) fn sort(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    let mut options = Options::parse(&operands.args)?;
+    let slot = operands.keyspace.database().home(operands.args.get(1));
+    let stored_max = options.destination.map_or(usize::MAX, |_| operands.stored_max());
+    let (source, _) = operands.local_source(1, &[Kind::List, Kind::Set, Kind::SortedSet])?;
+    if options.limit_range(source.len()).len().saturating_mul(options.output_patterns().len())
+        > stored_max
+    {
+        return Err(CombineError::TransferTooLarge);
+    }
+    options.adjust_for_set(source.kind(), reply.is_for_script());
+    // Copy the elements: looking up another key may delete it as expired, which moves this entry.
+    let copies = options.candidates(source);
+    let (mut elements, keyspace): (Vec<_>, _) =
+        (copies.iter().map(Vec::as_slice).collect(), &mut *operands.keyspace);
+    if let Some(by) = options.by {
+        by.prepare(elements.iter().copied(), slot, keyspace)?;
+        elements = options.sorted(&elements, by, keyspace)?;
+    }
+    let mut bytes = 0;
+    for get in &options.gets {
+        get.prepare(elements.iter().copied(), slot, keyspace)?;
+        bytes += elements.iter().map(|it| reply_bytes(get.find(it, keyspace))).sum::<usize>();
+        if bytes > FOUND_BYTES_MAX {
+            return Err(CombineError::GetResultTooLarge);
+        }
+    }
+    let (gets, keyspace) = (options.output_patterns(), &*keyspace);
+    let found = elements.iter().flat_map(|it| gets.iter().map(|get| get.find(it, keyspace)));
+    let Some(destination) = options.destination else { return write_values(found, reply) };
+    let (result, ()) = keyspace.build(Kind::List, |editor| {
+        found
+            .enumerate()
+            .for_each(|(index, value)| editor.insert(index, value.unwrap_or_default()));
+    });
+    operands.store(destination, result, reply)
+}
+
+fn write_values<'a>(
+    found: impl Iterator<Item = Option<&'a [u8]>> + Clone,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    reply.array(count_fitting(found.clone().map(reply_bytes), reply)?);
+    for value in found {
+        reply.bulk_or_null(value);
+    }
+    Ok(())
+}
+
+fn reply_bytes(value: Option<&[u8]>) -> usize {
+    bulk_bytes(value.unwrap_or_default().len())
+}
+
+impl<'a> Options<'a> {
+    const NONE: Self = Self {
+        by: Some(Pattern::Itself),
+        offset: 0,
+        count: usize::MAX,
+        gets: Vec::new(),
+        is_descending: false,
+        is_alpha: false,
+        destination: None,
+    };
+
+    fn parse(args: &Args<'a>) -> Result<Self, CombineError> {
+        let (mut options, mut words) = (Self::NONE, args.iter().skip(2));
+        while let Some(option) = words.next() {
+            let mut next = || words.next().ok_or(SYNTAX);
+            if is_keyword(option, "asc") || is_keyword(option, "desc") {
+                options.is_descending = is_keyword(option, "desc");
+            } else if is_keyword(option, "alpha") {
+                options.is_alpha = true;
+            } else if is_keyword(option, "limit") {
+                let (offset, count) = (next()?, next()?);
+                options.offset = integer(offset)?.try_into().unwrap_or(0);
+                options.count = integer(count)?.try_into().unwrap_or(usize::MAX);
+            } else if is_keyword(option, "by") {
+                let by = Pattern::parse(next()?);
+                options.by = options.by.and(matches!(by, Pattern::Key { .. }).then_some(by));
+            } else if is_keyword(option, "get") {
+                options.gets.push(Pattern::parse(next()?));
+            } else if is_keyword(option, "store") && is_keyword(args.get(0), "sort") {
+                options.destination = Some(next()?);
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(options)
+    }
+
+    /// A set has no order to keep or to reverse, so for STORE and in scripts it is sorted as with
+    /// ALPHA, which makes the result deterministic.
+    fn adjust_for_set(&mut self, kind: Kind, is_for_script: bool) {
+        match (kind, self.by, self.destination.is_some() || is_for_script) {
+            (Kind::Set, None, true) => (self.by, self.is_alpha) = (Some(Pattern::Itself), true),
+            (Kind::Set, None, false) => self.is_descending = false,
+            _ => {}
+        }
+    }
+
+    /// The patterns to output for each element: those of GET, or the element itself.
+    fn output_patterns(&self) -> &[Pattern<'a>] {
+        if self.gets.is_empty() { &[Pattern::Itself] } else { &self.gets }
+    }
+
+    /// The range that LIMIT selects among `len` elements.
+    fn limit_range(&self, len: usize) -> Range<usize> {
+        self.offset.min(len)..self.offset.saturating_add(self.count).min(len)
+    }
+
+    /// All elements if they must be sorted; otherwise only those that LIMIT selects.
+    fn candidates(&self, source: Collection<'_>) -> Vec<Vec<u8>> {
+        let (len, copy) = (source.len(), |element: Element<'_>| element.name.to_vec());
+        let Range { start, end } = self.limit_range(len);
+        match (self.by, self.is_descending) {
+            (Some(_), _) => source.iter().map(copy).collect(),
+            (None, false) => source.range(start..end).map(copy).collect(),
+            (None, true) => source.range_back(len - end..len - start).map(copy).collect(),
+        }
+    }
+
+    /// Sorts the elements and applies LIMIT.
+    fn sorted<'e>(
+        &self,
+        elements: &[&'e [u8]],
+        by: Pattern<'_>,
+        keyspace: &Keyspace<'_>,
+    ) -> Result<Vec<&'e [u8]>, CombineError> {
+        let keyed = elements.iter().map(|it| Ok((self.sort_key(it, by.find(it, keyspace))?, *it)));
+        let mut keyed = keyed.collect::<Result<Vec<_>, CombineError>>()?;
+        keyed.sort_by(|(one, _), (other, _)| {
+            let order = one.partial_cmp(other).unwrap_or(Ordering::Equal);
+            if self.is_descending { order.reverse() } else { order }
+        });
+        Ok(keyed[self.limit_range(elements.len())].iter().map(|(_, element)| *element).collect())
+    }
+
+    fn sort_key<'v>(
+        &self,
+        element: &'v [u8],
+        value: Option<&'v [u8]>,
+    ) -> Result<SortKey<'v>, CombineError> {
+        let number = match value {
+            _ if self.is_alpha => return Ok(SortKey::Text(value)),
+            None | Some([]) => 0.0,
+            Some(text) => {
+                score::parse(text.trim_ascii_start()).ok_or(CombineError::ScoreNotADouble)?
+            }
+        };
+        Ok(SortKey::Number(number, element))
+    }
+}

@@ -1,0 +1,131 @@
+//! ZINTER, ZUNION, ZDIFF, their STORE variants, ZINTERCARD and ZRANGESTORE.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::{Element, Kind, OwnedCollection};
+use piccolo_store::keyspace::Keyspace;
+
+use super::algebra::Aggregate::{Max, Min, Sum};
+use super::algebra::{Member, Operator, SetOperation};
+use super::counts::limit;
+use super::error::{CombineError, Outcome, SYNTAX};
+use super::operands::{Operands, SET_KINDS};
+use super::source::Source;
+use crate::bad_argument::integer;
+use crate::collections::arguments::{is_keyword, match_keyword};
+use crate::collections::reply_format::ReplyFormat;
+use crate::collections::score;
+use crate::collections::zrange::RangeQuery;
+use crate::key_spec::keys_after_count;
+
+/// `numkeys key [key ...] [options]`
+pub(super) fn write_result(
+    operator: Operator,
+    operands: &mut Operands<'_, '_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let (args, mut format) = (operands.args, ReplyFormat::NAMES);
+    let keys = keys(&args, 1)?;
+    let options = args.iter().skip(keys.end);
+    let (sources, _) = operands.sources(keys, SET_KINDS)?;
+    let members = combine(operator, sources, options, Some(&mut format), usize::MAX)?;
+    let packed: Vec<_> =
+        members.into_iter().map(|(name, score)| (name, score.to_be_bytes())).collect();
+    Ok(format.write(packed.iter().map(|(name, value)| Element { name, value }), reply)?)
+}
+
+/// `destination numkeys key [key ...] [options]`
+pub(super) fn store(
+    operator: Operator,
+    operands: &mut Operands<'_, '_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let args = operands.args;
+    let keys = keys(&args, 2)?;
+    let options = args.iter().skip(keys.end);
+    let members_max = operands.stored_max();
+    let (sources, keyspace) = operands.sources(keys, SET_KINDS)?;
+    let members = combine(operator, sources, options, None, members_max)?;
+    let result = build_sorted_set(members.into_iter(), keyspace);
+    operands.store(args.get(1), result, reply)
+}
+
+/// `numkeys key [key ...] [LIMIT count]`
+pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    let args = operands.args;
+    let keys = keys(&args, 1)?;
+    let options = args.iter().skip(keys.end);
+    let (sources, _) = operands.sources(keys, SET_KINDS)?;
+    reply.integer(SetOperation::new(sources).intersection().take(limit(options)?).count() as i64);
+    Ok(())
+}
+
+/// `destination source start stop [options]`
+pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+    let query = RangeQuery::for_store(&operands.args)?;
+    let members_max = operands.stored_max();
+    let (source, keyspace) = operands.local_source(2, &[Kind::SortedSet])?;
+    let ranks = query.ranks(source);
+    if ranks.len() > members_max {
+        return Err(CombineError::TransferTooLarge);
+    }
+    let range = source.range(ranks);
+    let result = build_sorted_set(range.map(|element| (element.name, element.score())), keyspace);
+    operands.store(operands.args.get(1), result, reply)
+}
+
+/// The argument indices of the keys that follow `numkeys` at `index`.
+fn keys(args: &Args<'_>, index: usize) -> Result<Range<usize>, CombineError> {
+    if integer(args.get(index))? < 1 {
+        return Err(CombineError::NoKeys(String::from_utf8_lossy(args.get(0)).to_lowercase()));
+    }
+    keys_after_count(args, index).ok_or(SYNTAX)
+}
+
+/// Parses `[WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]` and returns the sorted
+/// result. WITHSCORES is accepted only if there is a reply `format` to update.
+fn combine<'a, 'w>(
+    operator: Operator,
+    sources: Vec<Source<'a>>,
+    mut options: impl ExactSizeIterator<Item = &'w [u8]>,
+    mut format: Option<&mut ReplyFormat>,
+    members_max: usize,
+) -> Result<Vec<Member<'a>>, CombineError> {
+    let (mut operation, aggregates) =
+        (SetOperation::new(sources), operator != Operator::Difference);
+    while let Some(option) = options.next() {
+        if aggregates && is_keyword(option, "weights") && options.len() >= operation.inputs.len() {
+            for (input, word) in operation.inputs.iter_mut().zip(&mut options) {
+                input.weight = score::parse(word).ok_or(CombineError::Weight)?;
+            }
+        } else if aggregates && is_keyword(option, "aggregate") {
+            let word = options.next().ok_or(SYNTAX)?;
+            operation.aggregate = match_keyword(word, [("sum", Sum), ("min", Min), ("max", Max)])?;
+        } else if is_keyword(option, "withscores")
+            && let Some(format) = &mut format
+        {
+            **format = ReplyFormat::SCORED;
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    let mut members = operation.members(operator, members_max)?;
+    members.sort_unstable_by(|(one, score_of_one), (other, score_of_other)| {
+        (score_of_one, one).partial_cmp(&(score_of_other, other)).unwrap_or(Ordering::Equal)
+    });
+    Ok(members)
+}
+
+fn build_sorted_set<'a>(
+    members: impl Iterator<Item = Member<'a>>,
+    keyspace: &Keyspace<'_>,
+) -> OwnedCollection {
+    let (result, ()) = keyspace.build(Kind::SortedSet, |editor| {
+        for (name, score) in members {
+            editor.set_score(name, score);
+        }
+    });
+    result
+}

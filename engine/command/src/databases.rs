@@ -1,0 +1,36 @@
+//! Parsing of database numbers, and the error replies that concern databases.
+
+use piccolo_resp::{Args, number};
+use piccolo_schema::database::Database;
+
+use super::spec::{Command, Place};
+
+pub const OLD_MEMBER: &str = "ERR a member of the cluster runs a version without scripts or \
+     databases other than 0. Nothing was changed; upgrade every node first.";
+
+pub const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
+     give them the same {hashtag}, or use a single-slot database (16 to 31)";
+
+const OTHER_SLOT_DATABASE: &str = "CROSSSLOT Each single-slot database (16 to 31) has its own \
+     slot: MOVE, COPY and a script's SELECT work only among databases 0 to 15";
+
+/// Parses a database number.
+pub fn parse(text: &[u8]) -> Result<Database, &'static str> {
+    let number = number::parse_i64(text).ok_or("ERR value is not an integer or out of range")?;
+    Database::new(number).ok_or("ERR DB index is out of range")
+}
+
+/// Like [`parse`], but fails unless keys map to the same slots there as in `other`.
+pub(super) fn parse_in_same_slot(other: Database, text: &[u8]) -> Result<Database, &'static str> {
+    Some(parse(text)?).filter(|database| database.slot() == other.slot()).ok_or(OTHER_SLOT_DATABASE)
+}
+
+/// Whether a command uses scripts or names a database other than 0. Old versions support neither.
+pub fn needs_databases_feature(command: &Command, args: &Args<'_>) -> bool {
+    let is_number = |word: &[u8]| matches!(word, [b'1'..=b'9', ..]);
+    match command.place {
+        Place::Script(_) | Place::Texts(_) => true,
+        Place::Across(_) => args.iter().skip(1 + command.keys.last as usize).any(is_number),
+        _ => false,
+    }
+}

@@ -1,0 +1,359 @@
+//! COMMAND and its subcommands, which describe the command table to clients.
+
+use piccolo_resp::{Args, Reply};
+
+use super::key_flags::key_flags;
+use super::key_spec::{KeySpec, Movable};
+use super::registry::{all, find, find_full};
+use super::script::declared_keys;
+use super::spec::{Command, Flags, Group, Merge, Place, SessionCommand, Sweep};
+use super::{bad_argument::BadArgument, glob};
+
+/// Replies to COMMAND or its subcommand COUNT, LIST, INFO, DOCS or GETKEYS. `args` must have passed
+/// [`resolve`](super::resolve).
+pub fn command(args: &Args<'_>, reply: &mut Reply<'_>) {
+    if args.len() == 1 {
+        return write_details_list(all().iter().map(Some), all().len(), reply);
+    }
+    match args.get(1).to_ascii_lowercase().as_slice() {
+        b"count" => reply.integer(all().len() as i64),
+        b"info" => info(args, reply),
+        b"docs" => docs(args, reply),
+        b"list" => list(args, reply),
+        _ => get_keys(args, reply),
+    }
+}
+
+fn info(args: &Args<'_>, reply: &mut Reply<'_>) {
+    if args.len() == 2 {
+        write_details_list(all().iter().map(Some), all().len(), reply);
+    } else {
+        write_details_list(args.iter().skip(2).map(find_full), args.len() - 2, reply);
+    }
+}
+
+fn write_details_list<'c>(
+    commands: impl Iterator<Item = Option<&'c Command>>,
+    count: usize,
+    reply: &mut Reply<'_>,
+) {
+    reply.array(count);
+    for command in commands {
+        match command {
+            Some(command) => write_details(command, reply),
+            None => reply.null(),
+        }
+    }
+}
+
+fn write_details(command: &Command, reply: &mut Reply<'_>) {
+    let keys = command.keys.without_movable();
+    reply.array(10);
+    reply.bulk(command.name.as_bytes());
+    reply.integer(i64::from(command.arity));
+    write_statuses(command.flags.names(), reply);
+    reply.integer(i64::from(keys.first));
+    reply.integer(i64::from(keys.last));
+    reply.integer(i64::from(keys.step));
+    write_statuses(categories(command), reply);
+    let tips = tips(command);
+    reply.set(tips.len());
+    for tip in tips {
+        reply.bulk(tip.as_bytes());
+    }
+    write_key_specs(command, reply);
+    let subcommands = command.subcommands();
+    reply.array(subcommands.len());
+    for subcommand in subcommands {
+        write_details(subcommand, reply);
+    }
+}
+
+fn write_statuses(names: impl Iterator<Item = &'static str>, reply: &mut Reply<'_>) {
+    let names: Vec<_> = names.collect();
+    reply.set(names.len());
+    for name in names {
+        reply.status(name);
+    }
+}
+
+/// The `begin_search` or `find_keys` step of a key specification: its type and its numeric fields.
+type KeySearch = (&'static str, Vec<(&'static str, i64)>);
+
+/// Writes the key specifications of Redis 7: for each run of keys, how to find its start
+/// (`begin_search`) and its end (`find_keys`).
+fn write_key_specs(command: &Command, reply: &mut Reply<'_>) {
+    let flags = key_flags(command);
+    let runs = key_searches(command, flags.len());
+    reply.set(runs.len());
+    for (run, flags) in runs.into_iter().zip(flags.iter().cycle()) {
+        reply.map(3);
+        reply.bulk(b"flags");
+        write_statuses(flags.split(' '), reply);
+        for (step, (kind, numbers)) in ["begin_search", "find_keys"].into_iter().zip(run) {
+            reply.bulk(step.as_bytes());
+            reply.map(2);
+            reply.bulk(b"type");
+            reply.bulk(kind.as_bytes());
+            reply.bulk(b"spec");
+            reply.map(numbers.len() + usize::from(kind == "keyword"));
+            if kind == "keyword" {
+                // STREAMS is the only keyword that a specification searches for.
+                reply.bulk(b"keyword");
+                reply.bulk(b"STREAMS");
+            }
+            for (name, number) in numbers {
+                reply.bulk(name.as_bytes());
+                reply.integer(number);
+            }
+        }
+    }
+}
+
+/// The search steps of each key specification. `count` is the number of specifications, if the
+/// command has keys: the first key gets its own if its flags differ from those of the other keys.
+fn key_searches(command: &Command, count: usize) -> Vec<[KeySearch; 2]> {
+    let index = |at: u8| ("index", vec![("index", at.into())]);
+    let KeySpec { first, last, step, .. } = command.keys.without_movable();
+    let range = |first: u8, last: i8| {
+        // `lastkey` is relative to the first key, unless it is negative.
+        let last = i64::from(last) - if last < 0 { 0 } else { i64::from(first) };
+        [index(first), ("range", vec![("lastkey", last), ("keystep", step.into()), ("limit", 0)])]
+    };
+    let mut runs = match first {
+        0 => Vec::new(),
+        _ if count > 1 && first.cast_signed() != last => {
+            vec![range(first, first.cast_signed()), range(first + 1, last)]
+        }
+        _ => vec![range(first, last)],
+    };
+    let unknown = || [("unknown", Vec::new()), ("unknown", Vec::new())];
+    let declared = matches!(command.place, Place::Script(_)).then_some(Movable::Count(2));
+    let movable = command.keys.movable.or(declared).map(|movable| match movable {
+        Movable::Count(at) => {
+            [index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])]
+        }
+        Movable::Streams => [
+            ("keyword", vec![("startfrom", if command.is_write() { 4 } else { 1 })]),
+            ("range", vec![("lastkey", -1), ("keystep", 1), ("limit", 2)]),
+        ],
+        Movable::Store => unknown(),
+    });
+    runs.extend(movable);
+    if command.is_sort() {
+        // The keys that SORT's BY and GET patterns refer to.
+        runs.resize_with(count, unknown);
+    }
+    runs
+}
+
+/// The command's ACL categories in Redis.
+fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
+    use SessionCommand as S;
+    let flagged = |flag, name| command.flags.contains(flag).then_some(name);
+    let group = match command.group {
+        _ if command.name.starts_with("command") => Some("@connection"),
+        // A container has no category; its subcommands do.
+        _ if matches!(command.place, Place::Container(_)) => None,
+        _ if command.is_sort() => None,
+        Group::Generic if matches!(command.place, Place::Session(S::Wait | S::WaitAof)) => {
+            Some("@connection")
+        }
+        Group::Generic => Some("@keyspace"),
+        Group::String => Some("@string"),
+        Group::Bitmap => Some("@bitmap"),
+        Group::Hash => Some("@hash"),
+        Group::List => Some("@list"),
+        Group::Set => Some("@set"),
+        Group::SortedSet => Some("@sortedset"),
+        Group::Stream => Some("@stream"),
+        Group::Connection => Some("@connection"),
+        Group::Transactions => Some("@transaction"),
+        Group::Scripting => Some("@scripting"),
+        Group::Server if matches!(command.place, Place::Sweep(_) | Place::Session(S::SwapDb)) => {
+            Some("@keyspace")
+        }
+        Group::Cluster if !command.name.starts_with("cluster") => Some("@connection"),
+        Group::Server | Group::Cluster | Group::Internal => None,
+    };
+    let speed = if command.flags.contains(Flags::FAST) { "@fast" } else { "@slow" };
+    [
+        group,
+        flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
+        flagged(Flags::WRITE, "@write"),
+        Some(speed),
+        // In Redis, LASTSAVE is in `@admin` although it lacks the flag.
+        flagged(Flags::ADMIN, "@admin").or((command.name == "lastsave").then_some("@admin")),
+        flagged(Flags::DANGEROUS, "@dangerous").or(flagged(Flags::ADMIN, "@dangerous")),
+    ]
+    .into_iter()
+    .flatten()
+    .chain(["@set", "@sortedset", "@list"].into_iter().filter(|_| command.is_sort()))
+}
+
+/// Redis' command tips: how a cluster client may split the command and merge the replies, and
+/// whether the output is nondeterministic.
+fn tips(command: &Command) -> &'static [&'static str] {
+    match command.place {
+        Place::Split(_, Merge::Sum) => &["request_policy:multi_shard", "response_policy:agg_sum"],
+        Place::Split(_, Merge::Ok) => {
+            &["request_policy:multi_shard", "response_policy:all_succeeded"]
+        }
+        Place::Split(_, Merge::Values) => &["request_policy:multi_shard"],
+        Place::Sweep(Sweep::DbSize) => &["request_policy:all_shards", "response_policy:agg_sum"],
+        Place::Sweep(Sweep::FlushAll | Sweep::FlushDb) => {
+            &["request_policy:all_shards", "response_policy:all_succeeded"]
+        }
+        Place::Sweep(Sweep::Keys) => {
+            &["request_policy:all_shards", "nondeterministic_output_order"]
+        }
+        Place::Sweep(Sweep::Scan) => {
+            &["nondeterministic_output", "request_policy:special", "response_policy:special"]
+        }
+        Place::Sweep(Sweep::RandomKey) => {
+            &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]
+        }
+        _ => tips_by_name(command.name),
+    }
+}
+
+fn tips_by_name(name: &str) -> &'static [&'static str] {
+    match name {
+        "ping" => &["request_policy:all_shards", "response_policy:all_succeeded"],
+        "script|exists" => &["request_policy:all_shards", "response_policy:agg_logical_and"],
+        "script|kill" => &["request_policy:all_shards", "response_policy:one_succeeded"],
+        "config|set" | "script|flush" | "script|load" | "latency|reset" | "slowlog|reset" => {
+            &["request_policy:all_nodes", "response_policy:all_succeeded"]
+        }
+        "wait" | "waitaof" => &["request_policy:all_shards", "response_policy:agg_min"],
+        "info" => {
+            &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]
+        }
+        "latency|doctor" | "latency|histogram" | "latency|history" | "latency|latest" => {
+            &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"]
+        }
+        "slowlog|get" => &["request_policy:all_nodes", "nondeterministic_output"],
+        "slowlog|len" => {
+            &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"]
+        }
+        "command" | "command|docs" | "command|info" | "command|list" | "hgetall" | "hkeys"
+        | "hvals" | "sdiff" | "sinter" | "smembers" | "sunion" => {
+            &["nondeterministic_output_order"]
+        }
+        "client|info"
+        | "client|list"
+        | "cluster|count-failure-reports"
+        | "cluster|getkeysinslot"
+        | "cluster|info"
+        | "cluster|nodes"
+        | "cluster|replicas"
+        | "cluster|shards"
+        | "cluster|slaves"
+        | "cluster|slots"
+        | "object|encoding"
+        | "object|freq"
+        | "object|idletime"
+        | "object|refcount"
+        | "hrandfield"
+        | "hscan"
+        | "spop"
+        | "srandmember"
+        | "sscan"
+        | "xadd"
+        | "xautoclaim"
+        | "xclaim"
+        | "xinfo|consumers"
+        | "xpending"
+        | "xtrim"
+        | "zrandmember"
+        | "zscan"
+        | "pttl"
+        | "time"
+        | "lastsave"
+        | "ttl" => &["nondeterministic_output"],
+        _ => &[],
+    }
+}
+
+fn docs(args: &Args<'_>, reply: &mut Reply<'_>) {
+    let named: Vec<&Command> = if args.len() == 2 {
+        all().iter().collect()
+    } else {
+        args.iter().skip(2).filter_map(find_full).collect()
+    };
+    write_docs(named.into_iter(), reply);
+}
+
+fn write_docs<'c>(commands: impl ExactSizeIterator<Item = &'c Command>, reply: &mut Reply<'_>) {
+    reply.map(commands.len());
+    for command in commands {
+        let subcommands = command.subcommands();
+        reply.bulk(command.name.as_bytes());
+        reply.map(3 + usize::from(!subcommands.is_empty()));
+        for (name, text) in [
+            ("summary", command.summary),
+            ("since", command.since),
+            ("group", command.group.name()),
+        ] {
+            reply.bulk(name.as_bytes());
+            reply.bulk(text.as_bytes());
+        }
+        if !subcommands.is_empty() {
+            reply.bulk(b"subcommands");
+            write_docs(Box::new(subcommands.iter()) as Box<dyn ExactSizeIterator<Item = _>>, reply);
+        }
+    }
+}
+
+fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
+    let filter: Vec<&[u8]> = args.iter().skip(2).collect();
+    let names = |keep: &dyn Fn(&Command) -> bool| {
+        let every = all().iter().flat_map(|one| std::iter::once(one).chain(one.subcommands()));
+        every.filter(|command| keep(command)).map(|command| command.name).collect::<Vec<_>>()
+    };
+    let names = match filter[..] {
+        [] => names(&|_| true),
+        [by, kind, value] if by.eq_ignore_ascii_case(b"filterby") => {
+            match kind.to_ascii_lowercase().as_slice() {
+                b"pattern" => names(&|c| glob::matches(value, c.name.as_bytes())),
+                b"aclcat" => names(&|c| categories(c).any(|name| value == &name.as_bytes()[1..])),
+                // There are no modules, so no command belongs to one.
+                b"module" => Vec::new(),
+                _ => return BadArgument::Syntax.write(reply),
+            }
+        }
+        _ => return BadArgument::Syntax.write(reply),
+    };
+    reply.array(names.len());
+    for name in names {
+        reply.bulk(name.as_bytes());
+    }
+}
+
+fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
+    let arguments = args.len() - 2;
+    let command = find(args.get(2)).and_then(|command| match command.place {
+        Place::Container(_) if arguments > 1 => command.subcommand(args.get(3)),
+        _ => Some(command),
+    });
+    let Some(command) = command else {
+        return reply.error("ERR Invalid command specified");
+    };
+    let is_script = matches!(command.place, Place::Script(_));
+    if command.keys.first == 0 && !is_script {
+        return reply.error("ERR The command has no key arguments");
+    }
+    if !command.arity_ok(arguments) {
+        return reply.error("ERR Invalid number of arguments specified for command");
+    }
+    let inner_args = args.starting_at(2);
+    if command.keys.movable.is_some_and(|movable| movable.key_indices(&inner_args).is_none()) {
+        return reply.error("ERR Invalid arguments specified for command");
+    }
+    let declared = is_script.then(|| declared_keys(args.get(4), arguments).ok()).flatten();
+    let keys: Vec<usize> = command.keys(&inner_args).chain(declared.unwrap_or_default()).collect();
+    reply.array(keys.len());
+    for index in keys {
+        reply.bulk(inner_args.get(index));
+    }
+}

@@ -1,0 +1,70 @@
+//! Classification of error replies. Replies travel between shards and nodes as RESP, so this is the
+//! one place that inspects their text. Like Redis clients, it goes by the leading error code.
+
+use std::sync::LazyLock;
+
+use super::bad_argument::BadArgument;
+
+/// The kinds of error reply that callers distinguish.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReplyErrorKind {
+    /// The outcome is unknown: a write may have been executed.
+    Unknown,
+    /// No leader of the slot replied in time, and nothing was changed.
+    ClusterDown,
+    Busy,
+    /// The disk accepts no writes.
+    Disk,
+    OutOfMemory,
+    /// The transaction was discarded and has changed nothing.
+    Discarded,
+    WrongType,
+    NotAnInteger,
+    /// A number would overflow, or a value would exceed the maximum length.
+    TooLarge,
+    Other,
+}
+
+impl ReplyErrorKind {
+    /// Classifies a complete RESP reply; `None` if it is not an error.
+    pub fn of(reply: &[u8]) -> Option<Self> {
+        let text = reply.strip_prefix(b"-")?.trim_ascii_end();
+        Some(match text.split(|byte| *byte == b' ').next()? {
+            b"UNKNOWN" => Self::Unknown,
+            b"CLUSTERDOWN" => Self::ClusterDown,
+            b"BUSY" => Self::Busy,
+            b"MISCONF" => Self::Disk,
+            b"OOM" => Self::OutOfMemory,
+            b"EXECABORT" => Self::Discarded,
+            b"WRONGTYPE" => Self::WrongType,
+            _ => WITHOUT_CODE
+                .iter()
+                .find(|(known, _)| known.as_bytes() == text)
+                .map_or(Self::Other, |(_, kind)| *kind),
+        })
+    }
+}
+
+/// The errors that Redis gives only the generic code `ERR`. They are matched by their full text.
+static WITHOUT_CODE: LazyLock<[(String, ReplyErrorKind); 4]> = LazyLock::new(|| {
+    let kinds = [
+        (BadArgument::Integer, ReplyErrorKind::NotAnInteger),
+        (BadArgument::Overflow, ReplyErrorKind::TooLarge),
+        (BadArgument::DecrementOverflow, ReplyErrorKind::TooLarge),
+        (BadArgument::TooLong, ReplyErrorKind::TooLarge),
+    ];
+    kinds.map(|(error, kind)| (error.to_string(), kind))
+});
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn client_text_quoted_in_an_error_does_not_change_its_kind() {
+        let of = |error: BadArgument| ReplyErrorKind::of(format!("-{error}\r\n").as_bytes());
+        assert_eq!(of(BadArgument::TooLong), Some(ReplyErrorKind::TooLarge));
+        assert_eq!(of(BadArgument::Option("overflow".into())), Some(ReplyErrorKind::Other));
+        assert_eq!(ReplyErrorKind::of(b"+UNKNOWN \r\n"), None);
+    }
+}

@@ -1,0 +1,149 @@
+//! The key expiration commands: EXPIRE, TTL, PERSIST and their variants.
+
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::keyspace::{Key, Keyspace};
+
+use super::bad_argument::{BadArgument, integer, write_integer};
+use super::key_at;
+use super::options::Unit;
+
+/// The reply for a key without an expiry.
+const NO_EXPIRY: i64 = -1;
+
+/// The reply for a missing key.
+const MISSING: i64 = -2;
+
+pub(super) fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_integer(set_expiry(Unit::Seconds, "expire", args, keyspace), reply);
+}
+
+pub(super) fn pexpire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_integer(set_expiry(Unit::Millis, "pexpire", args, keyspace), reply);
+}
+
+pub(super) fn expireat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_integer(set_expiry(Unit::UnixSeconds, "expireat", args, keyspace), reply);
+}
+
+pub(super) fn pexpireat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_integer(set_expiry(Unit::UnixMillis, "pexpireat", args, keyspace), reply);
+}
+
+pub(super) fn ttl(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let now = keyspace.now();
+    write_expiry(args, keyspace, reply, |at| to_seconds(at.0.saturating_sub(now.0)));
+}
+
+pub(super) fn pttl(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let now = keyspace.now();
+    write_expiry(args, keyspace, reply, |at| at.0.saturating_sub(now.0) as i64);
+}
+
+pub(super) fn expiretime(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_expiry(args, keyspace, reply, |at| to_seconds(at.0));
+}
+
+pub(super) fn pexpiretime(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_expiry(args, keyspace, reply, |at| at.0 as i64);
+}
+
+pub(super) fn persist(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let had_expiry = keyspace.get(key).is_some_and(|entry| entry.expires.is_some());
+    if had_expiry {
+        keyspace.set_expires(key, None);
+    }
+    reply.integer(i64::from(had_expiry));
+}
+
+/// The NX, XX, GT and LT options of EXPIRE.
+#[derive(Clone, Copy, Default)]
+struct Conditions {
+    nx: bool,
+    xx: bool,
+    gt: bool,
+    lt: bool,
+}
+
+impl Conditions {
+    fn parse(args: &Args<'_>) -> Result<Self, BadArgument> {
+        let mut given = Self::default();
+        for word in args.iter().skip(3) {
+            let flag = match word.to_ascii_lowercase().as_slice() {
+                b"nx" => &mut given.nx,
+                b"xx" => &mut given.xx,
+                b"gt" => &mut given.gt,
+                b"lt" => &mut given.lt,
+                _ => return Err(BadArgument::Option(String::from_utf8_lossy(word).into_owned())),
+            };
+            *flag = true;
+        }
+        if given.nx && (given.xx || given.gt || given.lt) {
+            return Err(BadArgument::NxWithOthers);
+        }
+        if given.gt && given.lt {
+            return Err(BadArgument::GtWithLt);
+        }
+        Ok(given)
+    }
+
+    /// Whether the conditions allow changing the expiry from `old` (`None`: no expiry) to `new`.
+    fn allow(self, old: Option<i64>, new: i64) -> bool {
+        !(self.nx && old.is_some()
+            || self.xx && old.is_none()
+            || self.gt && old.is_none_or(|old| new <= old)
+            || self.lt && old.is_some_and(|old| new >= old))
+    }
+}
+
+fn set_expiry(
+    unit: Unit,
+    name: &'static str,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+) -> Result<i64, BadArgument> {
+    let key = key_at(args, keyspace, 1);
+    let conditions = Conditions::parse(args)?;
+    let number = integer(args.get(2))?;
+    let now = keyspace.now().0 as i64;
+    let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
+    let base = if matches!(unit, Unit::Seconds | Unit::Millis) { now } else { 0 };
+    let at = number
+        .checked_mul(factor)
+        .and_then(|millis| millis.checked_add(base))
+        .ok_or(BadArgument::ExpireTime(name))?;
+    Ok(i64::from(expire_at(key, at, conditions, keyspace)))
+}
+
+/// Sets the key's expiry to `at`, or deletes the key if that time has passed. Returns whether the
+/// key existed and the conditions held.
+fn expire_at(key: Key<'_>, at: i64, conditions: Conditions, keyspace: &mut Keyspace<'_>) -> bool {
+    let now = keyspace.now();
+    let Some(entry) = keyspace.get(key) else { return false };
+    if !conditions.allow(entry.expires.map(|at| at.0 as i64), at) {
+        return false;
+    }
+    match u64::try_from(at) {
+        Ok(at) if at > now.0 => keyspace.set_expires(key, Some(UnixMillis(at))),
+        _ => keyspace.remove(key),
+    }
+}
+
+fn write_expiry(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    as_number: impl FnOnce(UnixMillis) -> i64,
+) {
+    let key = key_at(args, keyspace, 1);
+    reply.integer(match keyspace.get_no_touch(key) {
+        None => MISSING,
+        Some(entry) => entry.expires.map_or(NO_EXPIRY, as_number),
+    });
+}
+
+/// Rounds to the nearest second, like Redis.
+fn to_seconds(millis: u64) -> i64 {
+    (millis.saturating_add(500) / 1000) as i64
+}

@@ -1,0 +1,67 @@
+//! Runs a command that needs only one slot: a command with keys, or a whole-keyspace command such
+//! as DBSIZE in a single-slot database (16 to 31).
+
+use piccolo_resp::{Args, Reply};
+use piccolo_store::keyspace::Keyspace;
+
+use super::slot;
+use super::spec::{Command, Place, Sweep};
+use super::sweep_options::{ScanOptions, check_flush_mode};
+
+const SPREAD_DATABASE_ERROR: &str = "CROSSSLOT A script can access only one slot, but this \
+     database is spread over all slots: use a single-slot database (16 to 31)";
+
+/// Runs `command`. `random_counter` is incremented for each random choice, which it seeds.
+#[inline]
+pub(super) fn run(
+    command: &Command,
+    args: &Args<'_>,
+    random_counter: &mut u64,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    keyspace.set_reading(!command.is_write());
+    match command.place {
+        Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler) => {
+            handler(args, keyspace, reply);
+        }
+        Place::Sweep(sweep) => {
+            if let Err(text) =
+                run_in_single_slot_database(sweep, args, random_counter, keyspace, reply)
+            {
+                reply.error(text);
+            }
+        }
+        _ => reply.error("ERR malformed request"),
+    }
+}
+
+fn run_in_single_slot_database(
+    sweep: Sweep,
+    args: &Args<'_>,
+    random_counter: &mut u64,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), &'static str> {
+    match sweep {
+        Sweep::FlushAll => {
+            return Err(
+                "CROSSSLOT A script can access only one slot, but FLUSHALL affects all slots",
+            );
+        }
+        _ if keyspace.database().slot().is_none() => return Err(SPREAD_DATABASE_ERROR),
+        Sweep::DbSize => slot::count(args, keyspace, reply),
+        Sweep::Keys => slot::keys(args, keyspace, reply),
+        Sweep::Scan => slot::scan_single_slot_database(&ScanOptions::parse(args)?, keyspace, reply),
+        Sweep::FlushDb => check_flush_mode(args, 1).map(|()| slot::clear(args, keyspace, reply))?,
+        Sweep::RandomKey => {
+            *random_counter = random_counter.wrapping_add(1);
+            slot::write_key_after(
+                keyspace.key(&random_counter.to_le_bytes()).hash,
+                keyspace,
+                reply,
+            );
+        }
+    }
+    Ok(())
+}

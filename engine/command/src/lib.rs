@@ -1,0 +1,65 @@
+//! The Redis commands: the command table, lookup by name, and the handlers that run on one slot.
+#![forbid(unsafe_code)]
+
+pub mod docs;
+pub mod glob;
+pub mod help;
+pub mod key_spec;
+pub mod native;
+pub mod number;
+pub mod page;
+pub mod registry;
+pub mod spec;
+
+mod bad_argument;
+mod bits;
+mod collections;
+pub mod combine;
+mod containers;
+mod counters;
+pub mod databases;
+mod deletions;
+mod deprecated;
+mod error_kind;
+mod expiry;
+mod in_slot;
+mod key_flags;
+mod long_double;
+mod missing;
+mod multi_key;
+mod object;
+mod options;
+mod rename;
+mod row;
+pub mod run;
+pub mod script;
+mod slot;
+mod streams;
+mod strings;
+pub mod sweep_options;
+mod table;
+#[cfg(test)]
+mod tests;
+mod time;
+
+pub use error_kind::ReplyErrorKind;
+pub use missing::missing;
+pub use registry::{
+    all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,
+};
+pub use spec::{
+    Command, Handler, Merge, Place, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand,
+    Sweep,
+};
+
+use piccolo_resp::Args;
+use piccolo_store::keyspace::{Key, Keyspace};
+
+/// The Redis version that Piccolo is compatible with and reports. Clients check it.
+pub const REDIS_VERSION: &str = "7.2.4";
+
+/// The argument at `index` as a key of `keyspace`.
+#[inline]
+fn key_at<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>, index: usize) -> Key<'a> {
+    args.key(index, |bytes| keyspace.key(bytes).hash)
+}

@@ -1,0 +1,89 @@
+//! Multi-key commands such as MGET, MSET and DEL. A handler gets only the keys of one slot.
+
+use piccolo_resp::reply::REPLY_BYTES_MAX;
+use piccolo_resp::{Args, Reply};
+use piccolo_store::keyspace::{Key, Keyspace};
+
+use super::bad_argument::BadArgument;
+use super::key_at;
+
+pub(super) fn mget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let start = reply.written();
+    reply.array(args.len() - 1);
+    for index in 1..args.len() {
+        if reply.written() - start > REPLY_BYTES_MAX {
+            reply.truncate(start);
+            return reply.too_long(REPLY_BYTES_MAX);
+        }
+        match keyspace.get(key_at(args, keyspace, index)) {
+            Some(entry) if !entry.is_collection => reply.bulk(entry.value),
+            _ => reply.null(),
+        }
+    }
+}
+
+pub(super) fn mset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    if args.len().is_multiple_of(2) {
+        return BadArgument::Arity("mset").write(reply);
+    }
+    put_all(args, keyspace);
+    reply.ok();
+}
+
+/// Atomic, because all keys must be in one slot.
+pub(super) fn msetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let all_missing = (1..args.len())
+        .step_by(2)
+        .all(|index| keyspace.get(key_at(args, keyspace, index)).is_none());
+    if all_missing {
+        put_all(args, keyspace);
+    }
+    reply.integer(i64::from(all_missing));
+}
+
+pub(super) fn del(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    count(args, keyspace, reply, remove);
+}
+
+/// The same as DEL: even a large collection has few allocations to free.
+pub(super) fn unlink(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    del(args, keyspace, reply);
+}
+
+pub(super) fn exists(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    count(args, keyspace, reply, key_exists);
+}
+
+/// Like EXISTS, but counts an access to each key for the eviction policy.
+pub(super) fn touch(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    count(args, keyspace, reply, |keyspace, key| keyspace.get(key).is_some());
+}
+
+fn put_all(args: &Args<'_>, keyspace: &mut Keyspace<'_>) {
+    for index in (1..args.len()).step_by(2) {
+        keyspace.put(key_at(args, keyspace, index), args.get(index + 1), None);
+    }
+}
+
+fn remove(keyspace: &mut Keyspace<'_>, key: Key<'_>) -> bool {
+    keyspace.remove(key)
+}
+
+fn key_exists(keyspace: &mut Keyspace<'_>, key: Key<'_>) -> bool {
+    keyspace.get_no_touch(key).is_some()
+}
+
+/// Replies with the number of keys for which `predicate` is true. A repeated key counts again.
+fn count(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    predicate: impl Fn(&mut Keyspace<'_>, Key<'_>) -> bool,
+) {
+    let mut sum = 0;
+    for index in 1..args.len() {
+        let key = key_at(args, keyspace, index);
+        sum += i64::from(predicate(keyspace, key));
+    }
+    reply.integer(sum);
+}

@@ -1,0 +1,104 @@
+//! OBJECT and MEMORY USAGE: introspection of a key.
+
+use piccolo_resp::{Args, Reply, number};
+use piccolo_store::collection::{Collection, Kind};
+use piccolo_store::keyspace::Keyspace;
+
+use super::bad_argument::{BadArgument, integer};
+use super::key_at;
+
+/// The longest value, in bytes, that Redis encodes as `embstr` (source: redis, object.c).
+const EMBSTR_BYTES_MAX: usize = 44;
+
+/// OBJECT ENCODING: the encoding that Redis would use if SET wrote this value. Redis reports `raw`
+/// after APPEND or SETRANGE; Piccolo does not track that.
+pub(super) fn encoding(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 2);
+    keyspace.expire(key);
+    if let Ok(Some(collection)) = keyspace.peek(key) {
+        return reply.bulk(encoding_of(collection).as_bytes());
+    }
+    match keyspace.get_no_touch(key) {
+        Some(entry) if number::parse_i64(entry.value).is_some() => reply.bulk(b"int"),
+        Some(entry) if entry.value.len() <= EMBSTR_BYTES_MAX => reply.bulk(b"embstr"),
+        Some(_) => reply.bulk(b"raw"),
+        None => reply.null(),
+    }
+}
+
+/// The name of the encoding that Redis 7.2 uses for a small or a large collection of this type.
+fn encoding_of(collection: Collection<'_>) -> &'static str {
+    let are_integers = || collection.iter().all(|member| number::parse_i64(member.name).is_some());
+    match (collection.kind(), collection.is_large()) {
+        (Kind::Set, false) if are_integers() => "intset",
+        (Kind::Stream, _) => "stream",
+        (_, false) => "listpack",
+        (Kind::Hash | Kind::Set, true) => "hashtable",
+        (Kind::List, true) => "quicklist",
+        (Kind::SortedSet, true) => "skiplist",
+    }
+}
+
+/// OBJECT REFCOUNT: no value is shared.
+pub(super) fn refcount(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    match keyspace.get_no_touch(key_at(args, keyspace, 2)) {
+        Some(_) => reply.integer(1),
+        None => reply.null(),
+    }
+}
+
+/// OBJECT FREQ: the number of accesses since the eviction clock hand passed the key, at most 3.
+pub(super) fn freq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    if !keyspace.policy().is_lfu() {
+        return write_error_or_null(&BadArgument::NoFrequency, args, keyspace, reply);
+    }
+    match keyspace.use_count(key_at(args, keyspace, 2)) {
+        Some(uses) => reply.integer(i64::from(uses)),
+        None => reply.null(),
+    }
+}
+
+/// OBJECT IDLETIME: not supported, since entries store no access time.
+pub(super) fn idletime(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_error_or_null(&BadArgument::NoIdleTime, args, keyspace, reply);
+}
+
+/// MEMORY USAGE key [SAMPLES count]: the entry's bytes as `used_memory` counts them, without the 8
+/// bytes or so that point to it in the hash table.
+pub(super) fn memory_usage(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    if let Err(error) = check_samples_option(args) {
+        return error.write(reply);
+    }
+    match keyspace.entry_bytes(key_at(args, keyspace, 2)) {
+        Some(bytes) => reply.integer(bytes as i64),
+        None => reply.null(),
+    }
+}
+
+/// Validates the SAMPLES option as Redis does, although nothing is sampled.
+fn check_samples_option(args: &Args<'_>) -> Result<(), BadArgument> {
+    let mut index = 3;
+    while index < args.len() {
+        if !args.get(index).eq_ignore_ascii_case(b"samples") || index + 1 == args.len() {
+            return Err(BadArgument::Syntax);
+        }
+        if integer(args.get(index + 1))? < 0 {
+            return Err(BadArgument::Syntax);
+        }
+        index += 2;
+    }
+    Ok(())
+}
+
+/// Replies with the error `why`, or with null if the key does not exist.
+fn write_error_or_null(
+    why: &BadArgument,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    match keyspace.get_no_touch(key_at(args, keyspace, 2)) {
+        Some(_) => why.write(reply),
+        None => reply.null(),
+    }
+}

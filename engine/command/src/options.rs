@@ -1,0 +1,200 @@
+//! Parsing of the options of SET and GETEX, and of the expire times that they and SETEX take.
+
+use piccolo_resp::Args;
+use piccolo_schema::time::UnixMillis;
+
+use super::bad_argument::{BadArgument, integer};
+
+/// The condition under which SET writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Condition<'a> {
+    Always,
+    /// NX
+    Missing,
+    /// XX
+    Present,
+    /// IFEQ
+    Equals(&'a [u8]),
+    /// IFNE
+    Differs(&'a [u8]),
+}
+
+impl Condition<'_> {
+    /// Whether the condition holds for the key's current value.
+    pub(super) fn holds(self, value: Option<&[u8]>) -> bool {
+        match self {
+            Self::Always => true,
+            Self::Missing => value.is_none(),
+            Self::Present => value.is_some(),
+            Self::Equals(with) => value == Some(with),
+            Self::Differs(with) => value != Some(with),
+        }
+    }
+}
+
+/// What happens to the key's expiry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Expiry {
+    /// No expiry option was given.
+    Unspecified,
+    /// KEEPTTL
+    Keep,
+    /// PERSIST
+    Never,
+    /// EX, PX, EXAT, PXAT
+    At(UnixMillis),
+}
+
+/// The options of SET.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Options<'a> {
+    pub(super) condition: Condition<'a>,
+    /// GET: reply with the old value.
+    pub(super) get: bool,
+    pub(super) expiry: Expiry,
+}
+
+/// The unit and origin of an expire time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Unit {
+    /// EX: seconds from now.
+    Seconds,
+    /// PX: milliseconds from now.
+    Millis,
+    /// EXAT: seconds since 1970.
+    UnixSeconds,
+    /// PXAT: milliseconds since 1970.
+    UnixMillis,
+}
+
+/// An expiry option whose number is still unparsed: syntax errors in other options come first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum RawExpiry<'a> {
+    Unspecified,
+    Keep,
+    Never,
+    At(Unit, &'a [u8]),
+}
+
+impl<'a> Options<'a> {
+    /// Parses the options of SET.
+    pub(super) fn parse_set(args: &Args<'a>, now: UnixMillis) -> Result<Self, BadArgument> {
+        let mut condition = Condition::Always;
+        let (mut get, mut raw_expiry) = (false, RawExpiry::Unspecified);
+        let mut index = 3;
+        while index < args.len() {
+            let word = args.get(index);
+            let operand = (index + 1 < args.len()).then(|| args.get(index + 1));
+            let requested = parse_condition(word, operand);
+            if word.eq_ignore_ascii_case(b"get") {
+                get = true;
+            } else if word.eq_ignore_ascii_case(b"keepttl") {
+                raw_expiry = merge_expiry(raw_expiry, RawExpiry::Keep)?;
+            } else if let Some(requested) = requested {
+                if condition != Condition::Always
+                    && std::mem::discriminant(&condition) != std::mem::discriminant(&requested)
+                {
+                    return Err(BadArgument::Syntax);
+                }
+                condition = requested;
+                index +=
+                    usize::from(matches!(requested, Condition::Equals(_) | Condition::Differs(_)));
+            } else {
+                raw_expiry = merge_expiry(raw_expiry, parse_time_option(word, operand)?)?;
+                index += 1;
+            }
+            index += 1;
+        }
+        Ok(Self { condition, get, expiry: raw_expiry.validate("set", now)? })
+    }
+}
+
+/// Parses the options of GETEX. Returns a closure that validates the expire time, because Redis
+/// does that only after it has found the key.
+pub(super) fn parse_getex<'a>(
+    args: &Args<'a>,
+) -> Result<impl FnOnce(UnixMillis) -> Result<Expiry, BadArgument> + use<'a>, BadArgument> {
+    let mut raw_expiry = RawExpiry::Unspecified;
+    let mut index = 2;
+    while index < args.len() {
+        let word = args.get(index);
+        if word.eq_ignore_ascii_case(b"persist") {
+            raw_expiry = merge_expiry(raw_expiry, RawExpiry::Never)?;
+        } else {
+            let operand = (index + 1 < args.len()).then(|| args.get(index + 1));
+            raw_expiry = merge_expiry(raw_expiry, parse_time_option(word, operand)?)?;
+            index += 1;
+        }
+        index += 1;
+    }
+    Ok(move |now| raw_expiry.validate("getex", now))
+}
+
+impl RawExpiry<'_> {
+    fn validate(self, command: &'static str, now: UnixMillis) -> Result<Expiry, BadArgument> {
+        Ok(match self {
+            Self::Unspecified => Expiry::Unspecified,
+            Self::Keep => Expiry::Keep,
+            Self::Never => Expiry::Never,
+            Self::At(unit, text) => Expiry::At(parse_expire_time(text, unit, now, command)?),
+        })
+    }
+}
+
+/// Parses an expire time into a Unix time. The number must be positive.
+pub(super) fn parse_expire_time(
+    text: &[u8],
+    unit: Unit,
+    now: UnixMillis,
+    command: &'static str,
+) -> Result<UnixMillis, BadArgument> {
+    let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
+    let base = if matches!(unit, Unit::Seconds | Unit::Millis) { now.0 as i64 } else { 0 };
+    let number = integer(text)?;
+    let at = number.checked_mul(factor).and_then(|millis| millis.checked_add(base));
+    match at {
+        Some(at) if number > 0 => Ok(UnixMillis(at as u64)),
+        _ => Err(BadArgument::ExpireTime(command)),
+    }
+}
+
+fn parse_condition<'a>(word: &[u8], operand: Option<&'a [u8]>) -> Option<Condition<'a>> {
+    if word.eq_ignore_ascii_case(b"nx") {
+        Some(Condition::Missing)
+    } else if word.eq_ignore_ascii_case(b"xx") {
+        Some(Condition::Present)
+    } else if word.eq_ignore_ascii_case(b"ifeq") {
+        operand.map(Condition::Equals)
+    } else if word.eq_ignore_ascii_case(b"ifne") {
+        operand.map(Condition::Differs)
+    } else {
+        None
+    }
+}
+
+fn parse_time_option<'a>(
+    word: &[u8],
+    operand: Option<&'a [u8]>,
+) -> Result<RawExpiry<'a>, BadArgument> {
+    const UNITS: [(&[u8], Unit); 4] = [
+        (b"ex", Unit::Seconds),
+        (b"px", Unit::Millis),
+        (b"exat", Unit::UnixSeconds),
+        (b"pxat", Unit::UnixMillis),
+    ];
+    let unit = UNITS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name));
+    match (unit, operand) {
+        (Some((_, unit)), Some(text)) => Ok(RawExpiry::At(*unit, text)),
+        _ => Err(BadArgument::Syntax),
+    }
+}
+
+/// Returns `new`, unless a different expiry option came before. The same option may be repeated.
+fn merge_expiry<'a>(old: RawExpiry<'a>, new: RawExpiry<'a>) -> Result<RawExpiry<'a>, BadArgument> {
+    match (old, new) {
+        (RawExpiry::Unspecified, _) => Ok(new),
+        (RawExpiry::At(before, _), RawExpiry::At(unit, _)) if before == unit => Ok(new),
+        _ if old == new => Ok(new),
+        _ => Err(BadArgument::Syntax),
+    }
+}

@@ -1,0 +1,295 @@
+//! Command lookup by name, and validation of arity and key length.
+
+use piccolo_resp::Args;
+use piccolo_schema::limits::KEY_BYTES_MAX;
+
+use super::missing;
+use super::spec::{Command, Place, ResolveError};
+use super::table::{CLIENT, INTERNAL};
+
+/// The buckets of an [`Index`]: a power of two, at least twice the number of commands.
+const BUCKETS: usize = 512;
+
+/// Maximum length of a command name, in bytes.
+const NAME_BYTES_MAX: usize = 16;
+
+/// How many bytes of an unknown command's name, and of its arguments, the error quotes (source:
+/// redis).
+const ECHO_BYTES_MAX: usize = 128;
+
+static CLIENT_INDEX: Index = Index::new(CLIENT);
+static INTERNAL_INDEX: Index = Index::new(INTERNAL);
+
+/// Looks up a client command by `name`, ignoring case.
+pub fn find(name: &[u8]) -> Option<&'static Command> {
+    CLIENT_INDEX.find(name)
+}
+
+/// Looks up an internal command, which only shards send to each other: `EXPECT key version` at the
+/// start of a transaction; `VERSION key`; the per-slot parts of whole-keyspace commands,
+/// `SLOT.COUNT`, `SLOT.SCAN cursor count [MATCH pattern] [TYPE type]`, `SLOT.KEYS pattern`,
+/// `SLOT.RANDOM seed` and `SLOT.CLEAR`; and the commands of [`super::native`] and
+/// `combine::gathering`.
+pub fn find_internal(name: &[u8]) -> Option<&'static Command> {
+    INTERNAL_INDEX.find(name)
+}
+
+/// Every command that clients can call.
+pub fn all() -> &'static [Command] {
+    CLIENT
+}
+
+/// Looks up the client command that `args` call, and checks its arity and the lengths of its keys.
+/// Handlers rely on these checks.
+///
+/// # Errors
+///
+/// The error reply for the client.
+#[inline]
+pub fn resolve(args: &Args<'_>) -> Result<&'static Command, ResolveError> {
+    // Fast path: nearly every name fits in one `u64`.
+    let found = match args.word(0) {
+        Some((word, bytes)) => CLIENT_INDEX.find_lowercase(LowercaseName {
+            head: ascii_lowercase_u64(word),
+            tail: 0,
+            bytes,
+        }),
+        None => find(args.get(0)),
+    };
+    let mut command = found.ok_or_else(|| unknown(args))?;
+    if matches!(command.place, Place::Container(_)) && args.len() > 1 {
+        command = command.subcommand(args.get(1)).ok_or_else(|| no_subcommand(command, args))?;
+    }
+    if !command.arity_ok(args.len()) {
+        return Err(ResolveError::Arity(command.name));
+    }
+    // With a key step above 1 (MSET), the arguments must form whole groups, each led by a key.
+    let group = usize::from(command.keys.step.max(1));
+    if group > 1 && !(args.len() - 1).is_multiple_of(group) {
+        return Err(ResolveError::Arity(command.name));
+    }
+    if command.keys.is_single_key() {
+        // Fast path for nearly every command: no loop.
+        return check_key_length(command, args);
+    }
+    let too_long = |index: &usize| args.get(*index).len() > KEY_BYTES_MAX;
+    match command.keys(args).find(too_long) {
+        Some(index) => Err(key_too_long(args, index)),
+        None => Ok(command),
+    }
+}
+
+/// Whether [`resolve`] depends only on the name and the number of arguments, apart from the key's
+/// length. If so, [`check_key_length`] suffices for a later call with the same name and number.
+#[inline]
+pub fn is_resolved_by_name(command: &Command) -> bool {
+    command.keys.is_single_key() && command.keys.first == 1
+}
+
+/// Returns the single-key `command` if its key is not too long.
+///
+/// # Errors
+///
+/// The error reply for the client.
+#[inline]
+pub fn check_key_length(
+    command: &'static Command,
+    args: &Args<'_>,
+) -> Result<&'static Command, ResolveError> {
+    let index = usize::from(command.keys.first);
+    if args.get(index).len() > KEY_BYTES_MAX { Err(key_too_long(args, index)) } else { Ok(command) }
+}
+
+#[cold]
+fn key_too_long(args: &Args<'_>, index: usize) -> ResolveError {
+    ResolveError::Key { bytes: args.get(index).len(), bytes_max: KEY_BYTES_MAX }
+}
+
+/// Looks up a client command, or a subcommand as `container|subcommand`, ignoring case.
+pub fn find_full(name: &[u8]) -> Option<&'static Command> {
+    match name.iter().position(|byte| *byte == b'|') {
+        Some(bar) => find(&name[..bar])?.subcommand(&name[bar + 1..]),
+        None => find(name),
+    }
+}
+
+#[cold]
+fn no_subcommand(container: &Command, args: &Args<'_>) -> ResolveError {
+    let (name, container) = (truncate(args.get(1), ECHO_BYTES_MAX), container.name.to_uppercase());
+    ResolveError::Subcommand { name, container }
+}
+
+fn truncate(bytes: &[u8], bytes_max: usize) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)]).into_owned()
+}
+
+#[cold]
+fn unknown(args: &Args<'_>) -> ResolveError {
+    let name = truncate(args.get(0), ECHO_BYTES_MAX);
+    if let Some(hint) = missing::hint(args.get(0)) {
+        return ResolveError::Unsupported { name, hint };
+    }
+    let mut arguments = String::new();
+    for argument in args.iter().skip(1) {
+        let Some(bytes_left @ 1..) = ECHO_BYTES_MAX.checked_sub(arguments.len()) else { break };
+        arguments.extend(["'", &truncate(argument, bytes_left), "' "]);
+    }
+    ResolveError::Unknown { name, arguments }
+}
+
+/// An open-addressing hash table of command names, built at compile time.
+struct Index {
+    buckets: [Option<(LowercaseName, &'static Command)>; BUCKETS],
+}
+
+impl Index {
+    const fn new(commands: &'static [Command]) -> Self {
+        assert!(2 * commands.len() <= BUCKETS && BUCKETS.is_power_of_two());
+        let mut buckets = [None; BUCKETS];
+        let mut next = 0;
+        while next < commands.len() {
+            let name = commands[next].name.as_bytes();
+            assert!(name.len() <= NAME_BYTES_MAX);
+            let name = LowercaseName::new(name);
+            let mut bucket = name.first_bucket();
+            while buckets[bucket].is_some() {
+                bucket = (bucket + 1) % BUCKETS;
+            }
+            buckets[bucket] = Some((name, &commands[next]));
+            next += 1;
+        }
+        Self { buckets }
+    }
+
+    fn find(&self, name: &[u8]) -> Option<&'static Command> {
+        if name.len() > NAME_BYTES_MAX {
+            None
+        } else {
+            self.find_lowercase(LowercaseName::new(name))
+        }
+    }
+
+    #[inline]
+    fn find_lowercase(&self, name: LowercaseName) -> Option<&'static Command> {
+        let mut bucket = name.first_bucket();
+        while let Some((other, command)) = &self.buckets[bucket] {
+            if name == *other {
+                return Some(command);
+            }
+            bucket = (bucket + 1) % BUCKETS;
+        }
+        None
+    }
+}
+
+/// A lowercased name of up to [`NAME_BYTES_MAX`] bytes in two `u64`: its first eight bytes,
+/// zero-padded, and its last eight if it is longer than eight.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct LowercaseName {
+    head: u64,
+    tail: u64,
+    bytes: usize,
+}
+
+impl LowercaseName {
+    const fn new(name: &[u8]) -> Self {
+        let (mut head, mut at) = (0, 0);
+        while at < name.len() && at < 8 {
+            head |= (name[at] as u64) << (8 * at);
+            at += 1;
+        }
+        let tail = match name.last_chunk() {
+            Some(tail) if name.len() > 8 => u64::from_le_bytes(*tail),
+            _ => 0,
+        };
+        Self { head: ascii_lowercase_u64(head), tail: ascii_lowercase_u64(tail), bytes: name.len() }
+    }
+
+    /// The bucket at which probing starts.
+    #[inline]
+    const fn first_bucket(self) -> usize {
+        const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+        ((self.head ^ self.tail.rotate_left(32)).wrapping_mul(ODD) >> (u64::BITS - BUCKETS.ilog2()))
+            as usize
+    }
+}
+
+/// Lowercases the ASCII letters among eight bytes at once.
+#[inline]
+const fn ascii_lowercase_u64(word: u64) -> u64 {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    const HIGH: u64 = ONES << 7;
+    // The high bit of each byte shows whether its low seven bits are at least `A`, or above `Z`.
+    let low_bits = word & !HIGH;
+    let from_a = low_bits + (0x80 - b'A' as u64) * ONES;
+    let above_z = low_bits + (0x7f - b'Z' as u64) * ONES;
+    let uppercase_bits = from_a & !above_z & !word & HIGH;
+    word | uppercase_bits >> 2
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_resp::Span;
+    use piccolo_resp::parse::{Limits, Parsed, Parser};
+
+    use super::*;
+
+    #[test]
+    fn every_command_is_found_by_its_own_name_only_ignoring_case() {
+        for command in CLIENT {
+            let name = command.name.as_bytes();
+            for spelling in [name.to_vec(), name.to_ascii_uppercase()] {
+                assert_eq!(find(&spelling).unwrap().name, command.name);
+            }
+            assert!(find(&[name, b"?"].concat()).is_none());
+            assert!(find_internal(name).is_none());
+        }
+        for command in INTERNAL {
+            assert_eq!(find_internal(command.name.as_bytes()).unwrap().name, command.name);
+            assert!(find(command.name.as_bytes()).is_none());
+        }
+        for name in [&b""[..], b"no", b"slot.count", b"slot\x0ecount", &[b'x'; 17], b"\xff\0"] {
+            assert!(find(name).is_none(), "{name:?}");
+        }
+    }
+
+    fn resolve_error(line: &[u8]) -> String {
+        let mut spans: Vec<Span> = Vec::new();
+        let parsed = Parser::new(Limits::default()).next(line, 0, &mut spans);
+        assert!(matches!(parsed, Ok(Parsed::Command { .. })));
+        resolve(&Args::new(line, &spans)).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn resolve_errors_match_those_of_redis() {
+        assert_eq!(
+            resolve_error(b"foo a b\n"),
+            "ERR unknown command 'foo', with args beginning with: 'a' 'b' "
+        );
+        assert_eq!(
+            resolve_error(b"Fcall x\n"),
+            "ERR unknown command 'Fcall'. Functions are not supported: use EVAL or SCRIPT LOAD"
+        );
+        assert_eq!(
+            resolve_error(b"HGETDEL h FIELDS 1 f\n"),
+            "ERR unknown command 'HGETDEL'. Use HMGET and HDEL inside MULTI"
+        );
+        assert_eq!(resolve_error(b"GET\n"), "ERR wrong number of arguments for 'get' command");
+        assert_eq!(resolve_error(b"set a\n"), "ERR wrong number of arguments for 'set' command");
+        let odd = resolve_error(b"mset a 1 b\n");
+        assert_eq!(odd, "ERR wrong number of arguments for 'mset' command");
+    }
+
+    #[test]
+    fn a_key_above_the_limit_is_refused_and_one_at_it_is_not() {
+        let line = |bytes| [b"*2\r\n$3\r\nDEL\r\n$", format!("{bytes}\r\n").as_bytes()].concat();
+        let del_command = |bytes| [line(bytes), vec![b'k'; bytes], b"\r\n".to_vec()].concat();
+        assert_eq!(
+            resolve_error(&del_command(KEY_BYTES_MAX + 1)),
+            "ERR key of 65537 bytes exceeds the limit of 65536"
+        );
+        let (bytes, mut spans) = (del_command(KEY_BYTES_MAX), Vec::new());
+        Parser::new(Limits::default()).next(&bytes, 0, &mut spans).unwrap();
+        assert!(resolve(&Args::new(&bytes, &spans)).is_ok());
+    }
+}

@@ -1,0 +1,105 @@
+//! RENAME, RENAMENX, COPY and MOVE. Source and destination are always in the same slot.
+
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::database::Database;
+use piccolo_store::keyspace::{Key, Keyspace};
+
+use super::bad_argument::BadArgument;
+use super::databases;
+use super::key_at;
+
+pub(super) fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let (from, to) = source_and_destination(args, keyspace);
+    if keyspace.get(from).is_none() {
+        return BadArgument::NoSuchKey.write(reply);
+    }
+    if from.bytes != to.bytes {
+        keyspace.rename(from, keyspace.database(), to);
+    }
+    reply.ok();
+}
+
+pub(super) fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let (from, to) = source_and_destination(args, keyspace);
+    if keyspace.get(from).is_none() {
+        return BadArgument::NoSuchKey.write(reply);
+    }
+    let free = keyspace.get(to).is_none();
+    if free {
+        keyspace.rename(from, keyspace.database(), to);
+    }
+    reply.integer(i64::from(free));
+}
+
+pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let (from, to) = source_and_destination(args, keyspace);
+    match copy_options(args, keyspace.database()) {
+        Ok((database, replace)) => {
+            transfer_if_free(from, (database, to), Transfer::Copy { replace }, keyspace, reply);
+        }
+        Err(text) => reply.error(text),
+    }
+}
+
+pub(super) fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let database = match databases::parse_in_same_slot(keyspace.database(), args.get(2)) {
+        Ok(database) => database,
+        Err(text) => return reply.error(text),
+    };
+    transfer_if_free(key, (database, key), Transfer::Move, keyspace, reply);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transfer {
+    Move,
+    Copy { replace: bool },
+}
+
+/// Moves or copies the entry if the source exists and the destination is free or may be replaced.
+/// Replies 1 if it did, else 0.
+fn transfer_if_free(
+    from: Key<'_>,
+    (database, to): (Database, Key<'_>),
+    transfer: Transfer,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    let current = keyspace.database();
+    if (current, from.bytes) == (database, to.bytes) {
+        return BadArgument::SameKey.write(reply);
+    }
+    let exists = keyspace.get(from).is_some();
+    keyspace.select(database);
+    let can_transfer =
+        exists && (transfer == Transfer::Copy { replace: true } || keyspace.get(to).is_none());
+    keyspace.select(current);
+    match transfer {
+        Transfer::Move if can_transfer => keyspace.rename(from, database, to),
+        Transfer::Copy { .. } if can_transfer => keyspace.copy(from, database, to),
+        Transfer::Move | Transfer::Copy { .. } => {}
+    }
+    reply.integer(can_transfer.into());
+}
+
+fn source_and_destination<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<'a>, Key<'a>) {
+    (key_at(args, keyspace, 1), key_at(args, keyspace, 2))
+}
+
+/// Parses `[DB number] [REPLACE]`: the destination database, and whether to overwrite.
+fn copy_options(args: &Args<'_>, current: Database) -> Result<(Database, bool), &'static str> {
+    let (mut database, mut replace, mut index) = (current, false, 3);
+    while index < args.len() {
+        let word = args.get(index);
+        if word.eq_ignore_ascii_case(b"replace") {
+            replace = true;
+        } else if word.eq_ignore_ascii_case(b"db") && index + 1 < args.len() {
+            index += 1;
+            database = databases::parse_in_same_slot(current, args.get(index))?;
+        } else {
+            return Err("ERR syntax error");
+        }
+        index += 1;
+    }
+    Ok((database, replace))
+}

@@ -1,0 +1,199 @@
+//! Execution of a request (one command or a transaction) on the slot that holds its keys.
+
+use piccolo_resp::parse::{Limits, Parsed, Parser};
+use piccolo_resp::reply::{REPLY_BYTES_MAX, Reply};
+use piccolo_resp::{Args, Span};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::RequestKind;
+use piccolo_store::keyspace::Keyspace;
+
+use super::script::{ScriptLimits, Scripts};
+use super::{Command, Place, ScriptGivenBy, databases, in_slot};
+
+/// The error when a write needs more memory than is free. It starts like the OOM error of Redis.
+pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. \
+     Raise 'maxmemory', or enable eviction: CONFIG SET maxmemory-policy allkeys-lru, on every node";
+
+/// The error when a write is too large to ever fit in memory.
+pub const NEVER_FITS: &str =
+    "OOM this write exceeds the memory limit of the smallest node: raise its --max-memory";
+
+/// The encoded starts of EXPECT and IN, which a shard inserts into a transaction and whose replies
+/// the client does not get. No client command can start like this, since these names are internal.
+const INTERNAL_COMMAND_PREFIXES: [&[u8]; 2] = [b"*3\r\n$6\r\nEXPECT\r\n", b"*2\r\n$2\r\nIN\r\n"];
+
+const EXECABORT_PREFIX: &str = "EXECABORT Transaction discarded because of: ";
+
+/// The EXECABORT error for a transaction that has changed nothing, for the reason `why`.
+pub fn execabort_error(why: &str) -> String {
+    format!("{EXECABORT_PREFIX}{why}")
+}
+
+/// If `reply` is an [`execabort_error`], returns its reason as an error reply, which each command
+/// of the transaction then gets.
+pub fn execabort_reason(reply: &[u8]) -> Option<Vec<u8>> {
+    Some([b"-", reply.strip_prefix(b"-")?.strip_prefix(EXECABORT_PREFIX.as_bytes())?].concat())
+}
+
+/// An encoded request to run on one slot, and the shard state that it borrows.
+pub struct Execution<'a> {
+    pub slot: Slot,
+    pub body: &'a [u8],
+    /// Set if memory is full: the error for commands that need memory.
+    pub oom_error: Option<&'static str>,
+    /// Whether all members support databases. A requester on an old version cannot have checked.
+    pub has_databases: bool,
+    /// Scratch space for the parsed arguments.
+    pub spans: &'a mut Vec<Span>,
+    pub scripts: &'a mut Scripts,
+}
+
+/// Whether `predicate` is true for any command of a request.
+#[cold]
+pub fn any_command(kind: RequestKind, body: &[u8], predicate: impl Fn(&Command) -> bool) -> bool {
+    let (mut parser, mut at, spans) = (Parser::new(Limits::default()), 0, &mut Vec::new());
+    while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
+        let args = Args::new(body, spans);
+        let command = match kind {
+            RequestKind::Sweep => super::find_internal(args.get(0)),
+            RequestKind::Command | RequestKind::Unit => super::resolve(&args).ok(),
+        };
+        spans.clear();
+        if command.is_some_and(&predicate) {
+            return true;
+        }
+        at = end;
+    }
+    false
+}
+
+/// Whether a transaction contains EVAL or `EVAL_RO`. Requesters have resolved EVALSHA to these.
+fn has_script(body: &[u8], spans: &mut Vec<Span>) -> bool {
+    let (mut parser, mut at) = (Parser::new(Limits::default()), 0);
+    spans.clear();
+    while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
+        let name = Args::new(body, spans).get(0);
+        if name.get(..4).is_some_and(|head| head.eq_ignore_ascii_case(b"eval")) {
+            return true;
+        }
+        spans.clear();
+        at = end;
+    }
+    false
+}
+
+impl Execution<'_> {
+    /// Runs the request. A transaction starts with an EXPECT for each watched key; if one fails,
+    /// the reply is null and nothing is executed.
+    pub fn run(&mut self, kind: RequestKind, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+        if kind != RequestKind::Unit {
+            self.run_one(0, kind == RequestKind::Sweep, keyspace, reply);
+            return;
+        }
+        match self.oom_error.filter(|_| any_command(kind, self.body, Command::needs_memory)) {
+            Some(text) => reply.error(&execabort_error(text)),
+            None if has_script(self.body, self.spans) => {
+                self.scripts.begin(keyspace);
+                self.run_transaction(keyspace, reply);
+                self.scripts.finish(keyspace);
+            }
+            None => self.run_transaction(keyspace, reply),
+        }
+    }
+
+    fn run_transaction(&mut self, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+        let (mut at, mut count) = (0, 0);
+        let mut replies = Vec::new();
+        let resp3 = reply.resp3();
+        while at < self.body.len() {
+            self.spans.clear();
+            let start = replies.len();
+            let mut command_reply = Reply::new(&mut replies, resp3).after(start);
+            let is_internal =
+                INTERNAL_COMMAND_PREFIXES.iter().any(|head| self.body[at..].starts_with(head));
+            let end = self.run_one(at, is_internal, keyspace, &mut command_reply);
+            if end <= at {
+                return reply.error("ERR malformed transaction");
+            }
+            if self.scripts.is_aborted() {
+                let error = String::from_utf8_lossy(replies[start + 1..].trim_ascii_end());
+                return reply.error(&execabort_error(&error));
+            }
+            at = end;
+            if is_internal {
+                if &replies[start..] != b":1\r\n" {
+                    return reply.null_array();
+                }
+                replies.truncate(start);
+            } else {
+                count += 1;
+                if replies.len() > REPLY_BYTES_MAX {
+                    replies.truncate(start);
+                    Reply::new(&mut replies, resp3).too_long(REPLY_BYTES_MAX);
+                }
+            }
+        }
+        reply.array(count);
+        reply.raw(&replies);
+    }
+
+    /// Runs the command at offset `at` and returns its end offset, or `at` if parsing fails.
+    fn run_one(
+        &mut self,
+        at: usize,
+        internal: bool,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> usize {
+        let Self { slot, body, oom_error, has_databases, ref mut spans, ref mut scripts } = *self;
+        let Ok(Parsed::Command { end, .. }) = Parser::new(Limits::default()).next(body, at, spans)
+        else {
+            reply.error("ERR malformed request");
+            return at;
+        };
+        let args = Args::new(body, spans);
+        let name = args.get(0);
+        let command = if internal {
+            super::find_internal(name).filter(|command| command.arity_ok(args.len()))
+        } else {
+            // Resolve again, although the requester did: it may run another version, or be hostile.
+            super::resolve(&args).ok()
+        };
+        match (command, oom_error) {
+            (Some(command), Some(text)) if command.needs_memory() => reply.error(text),
+            (Some(command), _)
+                if !has_databases && databases::needs_databases_feature(command, &args) =>
+            {
+                reply.error(databases::OLD_MEMBER);
+            }
+            (Some(command @ Command { place: Place::Script(ScriptGivenBy::Text), .. }), _) => {
+                let limits =
+                    ScriptLimits { slot: Some(slot), only_reads: !command.is_write(), oom_error };
+                scripts.run(args.get(1), &args, limits, keyspace, reply);
+            }
+            (Some(command), _) => {
+                if keyspace.database() == Database::SCRIPTS && command.name == "slot.clear" {
+                    scripts.flush_cache();
+                }
+                in_slot::run(command, &args, &mut scripts.random_counter, keyspace, reply);
+            }
+            (None, _) => reply.error("ERR malformed request"),
+        }
+        end
+    }
+}
+
+/// Runs a fast-path command on its slot.
+#[inline]
+pub fn run_fast_path(
+    command: &Command,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    let (Place::Slot(handler) | Place::Split(handler, _)) = command.place else {
+        return reply.error("ERR malformed request");
+    };
+    handler(args, keyspace, reply);
+}

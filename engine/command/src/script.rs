@@ -1,0 +1,235 @@
+//! Lua scripts (EVAL). A script runs as one command on one slot, and its writes form one change.
+//!
+//! A script that a limit or SCRIPT KILL stops is *aborted*: its execution is rolled back.
+
+pub mod cache;
+mod calls;
+pub mod gauges;
+pub(crate) mod info;
+pub mod timer;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::{Moment, UnixMillis};
+use piccolo_script::{Input, Machine};
+
+use super::time::TimeSource;
+use crate::script::gauges::ScriptGauges;
+use cache::{ScriptCache, ScriptSha};
+pub use calls::ScriptLimits;
+use calls::{Buffers, KEPT_BYTES, KILLED, ScriptHost, ScriptRun};
+use piccolo_resp::{Args, Reply, number};
+use piccolo_store::keyspace::{Keyspace, UndoLog};
+use piccolo_text::log_limiter::LogLimiter;
+use timer::Timer;
+
+const SCRIPTS_DISABLED: &str =
+    "ERR scripts are turned off: a node was started with --script-time-max 0";
+
+/// A shard's scripting state.
+#[derive(Debug, Default)]
+pub struct Scripts {
+    pub cache: ScriptCache,
+    pub timer: Timer,
+    /// The clock of TIME, both inside and outside scripts.
+    pub time: TimeSource,
+    /// The reply to LASTSAVE. The shard updates it 20 times a second.
+    pub last_save: u64,
+    /// Whether a script has run in this execution.
+    has_run: bool,
+    /// Whether a script of this execution was aborted.
+    is_aborted: bool,
+    /// Kept between executions to reuse its allocation.
+    spare_undo_log: Option<Box<UndoLog>>,
+    /// Seeds random choices, and is incremented for each. Its start value differs between shards.
+    pub(super) random_counter: u64,
+    /// The Lua VM, created for the first script.
+    machine: Option<Machine>,
+    gauges: Arc<ScriptGauges>,
+    /// The slot's size before the first write of a script in this execution.
+    bytes_before: Option<usize>,
+    /// The warning to log for the last script that was aborted after it had written.
+    abort_warning: Option<String>,
+    warnings: LogLimiter,
+    buffers: Buffers,
+    reply: Vec<u8>,
+}
+
+/// The argument indices of a script's keys. `count` is the `numkeys` argument, and `arguments` the
+/// total number of arguments.
+pub fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usize>, &'static str> {
+    match number::parse_i64(count) {
+        None => Err("ERR value is not an integer or out of range"),
+        Some(..0) => Err("ERR Number of keys can't be negative"),
+        Some(count) if count as usize <= arguments - 3 => Ok(3..3 + count as usize),
+        Some(_) => Err("ERR Number of keys can't be greater than number of args"),
+    }
+}
+
+impl Scripts {
+    pub fn new(seed: u64, start_time: UnixMillis, gauges: Arc<ScriptGauges>) -> Self {
+        Self { random_counter: seed, last_save: start_time.0 / 1000, gauges, ..Self::default() }
+    }
+
+    /// Compiles a script's source, and returns the error if that fails.
+    pub fn check(&mut self, text: &[u8]) -> Result<(), String> {
+        get_or_start_machine(&mut self.machine, &mut self.random_counter, &self.timer)?
+            .load(text)
+            .map(drop)
+    }
+
+    pub fn cache_script(&mut self, name: ScriptSha, text: &Arc<[u8]>) {
+        self.cache.insert(name, text);
+        self.gauges.set_cached(self.cache.len());
+    }
+
+    /// Empties the script cache and frees the Lua VM.
+    pub fn flush_cache(&mut self) {
+        (self.cache, self.machine) = (ScriptCache::default(), None);
+        self.gauges.set_cached(0);
+        self.gauges.set_bytes(0);
+    }
+
+    /// Returns a rate-limited warning if a script's writes were rolled back since the last warning.
+    pub fn take_warning(&mut self, now: Moment) -> Option<String> {
+        self.abort_warning.take_if(|_| self.warnings.allow(now))
+    }
+
+    /// Ends an execution, whose scripts share their limits. Returns how long the scripts ran.
+    ///
+    /// Advances `now` to the time that TIME has seen, so that the next execution is not behind it.
+    #[inline]
+    pub fn end_execution(&mut self, now: &mut UnixMillis) -> Duration {
+        if !self.has_run {
+            return Duration::ZERO;
+        }
+        (self.has_run, self.bytes_before) = (false, None);
+        *now = self.time.take_reached_time().max(*now);
+        self.timer.restart()
+    }
+
+    /// Call before the first command of a transaction that has a script.
+    pub(crate) fn begin(&mut self, keyspace: &mut Keyspace<'_>) {
+        keyspace.begin_undo_log(self.spare_undo_log.take());
+    }
+
+    /// Whether a script was aborted since [`Self::begin`]: nothing more should be executed.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
+    /// Rolls back everything since [`Self::begin`] if a script was aborted; otherwise keeps it.
+    pub(crate) fn finish(&mut self, keyspace: &mut Keyspace<'_>) {
+        if std::mem::take(&mut self.is_aborted) {
+            keyspace.undo();
+        }
+        self.spare_undo_log = keyspace.end_undo_log();
+    }
+
+    /// Runs the script `text` with the keys and arguments of an EVAL, and writes the reply. A trial
+    /// run (without a slot in `limits`) instead stops at the first key and returns that key's slot.
+    pub fn run(
+        &mut self,
+        text: &[u8],
+        args: &Args<'_>,
+        limits: ScriptLimits,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Option<Slot> {
+        let (database, is_in_transaction) = (keyspace.database(), keyspace.has_undo_log());
+        if !is_in_transaction {
+            self.begin(keyspace);
+        }
+        self.has_run = true;
+        self.gauges.set_running(true);
+        let outcome = self.write_reply(text, args, limits, keyspace, reply.resp3());
+        self.gauges.set_running(false);
+        self.gauges.set_bytes(self.machine.as_ref().map_or(0, Machine::bytes));
+        keyspace.select(database);
+        if !is_in_transaction {
+            self.finish(keyspace);
+        }
+        match &outcome {
+            Ok(None) => reply.raw(&self.reply),
+            Ok(Some(_)) => {}
+            Err(text) => reply.error(text),
+        }
+        self.reply.clear();
+        self.reply.shrink_to(KEPT_BYTES);
+        self.buffers.shrink();
+        outcome.ok().flatten()
+    }
+
+    fn write_reply(
+        &mut self,
+        text: &[u8],
+        args: &Args<'_>,
+        limits: ScriptLimits,
+        keyspace: &mut Keyspace<'_>,
+        resp3: bool,
+    ) -> Result<Option<Slot>, String> {
+        let Self {
+            timer, time, random_counter, machine, gauges, buffers, bytes_before, reply, ..
+        } = self;
+        let keys = declared_keys(args.get(2), args.len())?;
+        let script = get_or_start_machine(machine, random_counter, timer)?.load(text)?;
+        let (limits, word) = (limits.with_header(script.header)?, |index| args.get(index));
+        let has_key_in_slot = !keys.is_empty();
+        let input =
+            Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
+        let mut script_run = ScriptRun {
+            keyspace,
+            limits,
+            timer,
+            time,
+            last_save: self.last_save,
+            random_counter,
+            gauges,
+            bytes_before,
+            has_written: false,
+            has_hit_limit: false,
+            exceeded: None,
+            has_key_in_slot,
+            first_key_slot: None,
+        };
+        let was_stopped =
+            script.run(input, &mut ScriptHost { script_run: &mut script_run, buffers }, reply);
+        self.is_aborted = was_stopped || script_run.has_failed_at_limit(reply);
+        let ScriptRun { has_written, first_key_slot, .. } = script_run;
+        if has_written && !self.is_aborted && !gauges.commit() {
+            self.is_aborted = true;
+            return Err(KILLED.to_owned());
+        }
+        if has_written && self.is_aborted && !gauges.is_killed() {
+            self.abort_warning = Some(abort_warning_text(text, keyspace.database()));
+        }
+        Ok(first_key_slot)
+    }
+}
+
+#[cold]
+fn abort_warning_text(text: &[u8], database: Database) -> String {
+    format!(
+        "script {} in database {database} hit a limit, and its writes were rolled back: time \
+         (--script-time-max), memory, reply length, or a key in another slot",
+        piccolo_script::sha1_hex(text)
+    )
+}
+
+fn get_or_start_machine<'a>(
+    machine: &'a mut Option<Machine>,
+    random_counter: &mut u64,
+    timer: &Timer,
+) -> Result<&'a mut Machine, &'static str> {
+    if timer.time.max.is_zero() {
+        return Err(SCRIPTS_DISABLED);
+    }
+    Ok(machine.get_or_insert_with(|| {
+        *random_counter = random_counter.wrapping_add(1);
+        Machine::new(rapidhash::v3::rapidhash_v3(&random_counter.to_le_bytes()))
+    }))
+}

@@ -1,0 +1,278 @@
+//! `redis.call` and `redis.pcall`: which commands a script may call, and their execution on its
+//! slot.
+//!
+//! Script limits that Redis does not have use the error code `LIMIT` or `CROSSSLOT`, not `ERR`:
+//! phpredis turns `ERR` into `false`, which libraries written for Redis do not check.
+
+use std::borrow::Cow;
+
+use piccolo_resp::{Args, Reply, Span};
+use piccolo_schema::ids::Slot;
+use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
+use piccolo_store::keyspace::Keyspace;
+
+use super::info;
+use super::timer::Timer;
+use crate::bad_argument::BadArgument;
+use crate::in_slot;
+use crate::script::gauges::ScriptGauges;
+use crate::spec::{Command, Flags, Place, ResolveError, SessionCommand};
+use crate::time::TimeSource;
+use crate::{databases, docs, help, missing, registry};
+
+/// Bytes of each buffer that stay allocated between scripts.
+pub(super) const KEPT_BYTES: usize = 64 << 10;
+
+/// How many bytes the scripts of one execution may add to their slot: twice Lua's memory limit, so
+/// that a script can store all that it has read or built. Data that is only moved does not count.
+const GROWTH_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+const GROWTH_EXCEEDED: &str =
+    "LIMIT Script aborted: it added more than 128 MiB. Nothing was changed.";
+
+/// Bytes of old values that the undo log may copy.
+const UNDO_BYTES_MAX: usize = 256 << 20;
+const UNDO_EXCEEDED: &str = "LIMIT Script aborted: it overwrote or deleted more than 256 MiB. \
+     Nothing was changed; do less in one script.";
+
+/// The error codes that Redis would not return. A script that fails with one is rolled back.
+const LIMIT_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
+
+/// The start of the error of a command whose reply would not fit in Lua's memory.
+const TOO_LONG: &[u8] = b"-ERR the reply is longer";
+
+pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same \
+     slot: give them the same {hashtag}, or use a single-slot database (16 to 31)";
+const NONDETERMINISTIC_KEY: &str = "CROSSSLOT Script declares no keys, and its first key depends \
+     on randomness or time: declare the key, give it a fixed {hashtag}, or use a single-slot \
+     database (16 to 31)";
+
+/// The restrictions under which a script runs.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptLimits {
+    /// The script's slot; `None` in a trial run that only looks for the script's first key.
+    pub slot: Option<Slot>,
+    pub only_reads: bool,
+    /// Set if memory is full: the error for commands that need memory.
+    pub oom_error: Option<&'static str>,
+}
+
+impl ScriptLimits {
+    /// Applies the flags of the script's shebang line. Fails if the script must not run.
+    pub(super) fn with_header(self, header: Header) -> Result<Self, &'static str> {
+        let oom_error = self.oom_error.filter(|_| !header.ignores_memory);
+        let writes = header.is_stated && !header.only_reads;
+        match oom_error {
+            _ if writes && self.only_reads => {
+                Err("ERR Can not execute a script with write flag using *_ro command.")
+            }
+            Some(text) if writes => Err(text),
+            _ => Ok(Self { only_reads: self.only_reads || header.only_reads, oom_error, ..self }),
+        }
+    }
+}
+
+/// Reusable buffers for one command and its reply.
+#[derive(Debug, Default)]
+pub(super) struct Buffers {
+    words: Vec<u8>,
+    spans: Vec<Span>,
+    reply: Vec<u8>,
+}
+
+impl Buffers {
+    pub(super) fn shrink(&mut self) {
+        if self.words.capacity().max(self.spans.capacity()).max(self.reply.capacity()) > KEPT_BYTES
+        {
+            *self = Self::default();
+        }
+    }
+
+    fn begin(&mut self, words: &mut dyn Iterator<Item = &[u8]>) {
+        self.words.clear();
+        self.spans.clear();
+        self.reply.clear();
+        for word in words {
+            self.spans.push(Span { start: self.words.len() as u32, bytes: word.len() as u32 });
+            self.words.extend_from_slice(word);
+        }
+    }
+}
+
+/// The state of one run of a script, and the shard state that it can access.
+pub(super) struct ScriptRun<'a, 'k> {
+    pub(super) keyspace: &'a mut Keyspace<'k>,
+    pub(super) limits: ScriptLimits,
+    pub(super) timer: &'a mut Timer,
+    pub(super) time: &'a TimeSource,
+    pub(super) last_save: u64,
+    pub(super) random_counter: &'a mut u64,
+    pub(super) gauges: &'a ScriptGauges,
+    /// The slot's size before the first write of this script, or of any script in its transaction.
+    pub(super) bytes_before: &'a mut Option<usize>,
+    pub(super) has_written: bool,
+    /// Whether a call failed with one of [`LIMIT_CODES`]; the script may have caught the error.
+    pub(super) has_hit_limit: bool,
+    /// The error of an exceeded limit, which aborts the script even if the script catches it.
+    pub(super) exceeded: Option<&'static str>,
+    /// Whether the script has declared or used a key of its slot.
+    pub(super) has_key_in_slot: bool,
+    /// The slot of the script's first key, once a trial run has found it.
+    pub(super) first_key_slot: Option<Slot>,
+}
+
+/// The [`Host`] through which a script calls commands.
+pub(super) struct ScriptHost<'r, 'a, 'k> {
+    pub(super) script_run: &'r mut ScriptRun<'a, 'k>,
+    pub(super) buffers: &'r mut Buffers,
+}
+
+impl Host for ScriptHost<'_, '_, '_> {
+    fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
+        let Self { script_run, buffers } = self;
+        buffers.begin(words);
+        let reply = &mut Reply::new(&mut buffers.reply, resp3).for_script();
+        if let Err(text) = script_run.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
+            reply.error(&text);
+        } else if buffers.reply.starts_with(TOO_LONG) {
+            buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
+        }
+        if let [b'-', error @ ..] = &buffers.reply[..] {
+            script_run.has_hit_limit |= LIMIT_CODES.iter().any(|code| error.starts_with(code));
+        }
+        &buffers.reply
+    }
+
+    fn knows(&self, name: &[u8]) -> bool {
+        registry::find(name).is_some()
+    }
+
+    fn end(&mut self) -> Option<String> {
+        self.script_run.abort_reason()
+    }
+}
+
+impl ScriptRun<'_, '_> {
+    /// Whether the script's reply passes on a limit error, possibly wrapped in its own text.
+    pub(super) fn has_failed_at_limit(&self, reply: &[u8]) -> bool {
+        let contains_code = |code: &&[u8]| reply.windows(code.len()).any(|part| part == *code);
+        self.has_hit_limit && reply.starts_with(b"-") && LIMIT_CODES.iter().any(contains_code)
+    }
+
+    fn abort_reason(&mut self) -> Option<String> {
+        if self.first_key_slot.is_some() || self.gauges.is_killed() {
+            return Some(KILLED.to_owned());
+        }
+        if let Some(text) = self.exceeded {
+            return Some(text.to_owned());
+        }
+        self.timer.is_up().then(|| {
+            self.gauges.count_timeout();
+            let millis = self.timer.time.max.as_millis();
+            format!(
+                "LIMIT Script aborted: it ran longer than {millis} ms of CPU time \
+                 (--script-time-max). Nothing was changed."
+            )
+        })
+    }
+
+    fn execute(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), Cow<'static, str>> {
+        use SessionCommand as C;
+        let command =
+            registry::resolve(args).map_err(|error| resolve_error_text(&error, args.get(0)))?;
+        match (command.place, args.len()) {
+            // Check the time limit first: after a slow command, the next check would come too late.
+            _ if may_take_long(command) && self.timer.is_up() => return Err(KILLED.into()),
+            (Place::Slot(_) | Place::Split(..) | Place::Across(_) | Place::Sweep(_), _) => {
+                self.check_keys(command, args)?;
+                if command.is_write() {
+                    self.check_write(command, args)?;
+                } else if args.len() > 2 && command.name == "mget" {
+                    self.check_mget_size(args)?;
+                }
+                in_slot::run(command, args, self.random_counter, self.keyspace, reply);
+            }
+            (Place::Session(C::Ping), 1) => reply.status("PONG"),
+            (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
+            (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
+            (Place::Session(C::LastSave), _) => reply.integer(self.last_save as i64),
+            (Place::Session(C::Info), _) => info::write(args, reply)?,
+            (Place::Session(C::Command), _) => docs::command(args, reply),
+            (Place::Container(_), _) if command.name == "command" => docs::command(args, reply),
+            (Place::Session(C::Help), _) => help::write(args, reply),
+            (Place::Session(C::Select), _) => {
+                self.keyspace
+                    .select(databases::parse_in_same_slot(self.keyspace.database(), args.get(1))?);
+                reply.ok();
+            }
+            _ => return Err("ERR This Redis command is not allowed from script".into()),
+        }
+        Ok(())
+    }
+
+    fn check_keys(&mut self, command: &Command, args: &Args<'_>) -> Result<(), &'static str> {
+        let database = self.keyspace.database();
+        for key_slot in command.keys(args).map(|index| database.home(args.get(index))) {
+            if Some(key_slot) != self.limits.slot {
+                self.first_key_slot = self.limits.slot.is_none().then_some(key_slot);
+                return Err(if self.has_key_in_slot { OTHER_SLOT } else { NONDETERMINISTIC_KEY });
+            }
+            self.has_key_in_slot = true;
+        }
+        Ok(())
+    }
+
+    /// Bounds the size of an MGET. Its reply is built before Lua can check the length, and may
+    /// repeat one value many times.
+    fn check_mget_size(&mut self, args: &Args<'_>) -> Result<(), &'static str> {
+        let bytes_of = |key| self.keyspace.entry_bytes(self.keyspace.key(key));
+        if args.iter().skip(1).filter_map(bytes_of).sum::<usize>() > MEMORY_BYTES_MAX {
+            return Err("LIMIT Script requested more than 64 MiB of values at once.");
+        }
+        Ok(())
+    }
+
+    /// Checks that the script may run a write command. As in Redis, a script that has already
+    /// written is not stopped halfway because memory is full.
+    fn check_write(&mut self, command: &Command, args: &Args<'_>) -> Result<(), Cow<'static, str>> {
+        if self.limits.only_reads {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if args.iter().any(|word| word.len() > self.keyspace.value_bytes_max()) {
+            return Err(BadArgument::TooLong.to_string().into());
+        }
+        let bytes = self.keyspace.slot_bytes();
+        let before = *self.bytes_before.get_or_insert(bytes);
+        if command.needs_memory() && bytes > before + GROWTH_BYTES_MAX {
+            self.exceeded = Some(GROWTH_EXCEEDED);
+        } else if self.keyspace.undo_bytes() > UNDO_BYTES_MAX {
+            self.exceeded = Some(UNDO_EXCEEDED);
+        }
+        let oom_error =
+            self.limits.oom_error.filter(|_| !self.has_written && command.needs_memory());
+        if let Some(text) = self.exceeded.or(oom_error) {
+            return Err(text.into());
+        }
+        self.has_written = true;
+        Ok(())
+    }
+}
+
+#[cold]
+fn resolve_error_text(error: &ResolveError, name: &[u8]) -> String {
+    const UNKNOWN: &str = "ERR Unknown Redis command called from script";
+    match (error, missing::hint(name)) {
+        (ResolveError::Arity(_), _) => {
+            "ERR Wrong number of args calling Redis command from script".into()
+        }
+        (ResolveError::Key { .. }, _) => error.to_string(),
+        (_, None) => UNKNOWN.to_owned(),
+        (_, Some(hint)) => format!("{UNKNOWN}: '{}'. {hint}.", name.escape_ascii()),
+    }
+}
+
+fn may_take_long(command: &Command) -> bool {
+    matches!(command.place, Place::Sweep(_))
+        || !command.flags.contains(Flags::FAST)
+            && (command.is_on_collections() || matches!(command.name, "copy" | "rename"))
+}

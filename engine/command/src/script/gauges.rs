@@ -1,0 +1,63 @@
+//! The script metrics of a shard, and the flag by which other threads kill a running script.
+
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+
+const IDLE: u8 = 0;
+const RUNNING: u8 = 1;
+const KILLED: u8 = 2;
+
+/// Written by the shard that runs the scripts, and read by any thread.
+#[derive(Debug, Default)]
+pub struct ScriptGauges {
+    bytes: AtomicU64,
+    cached: AtomicU64,
+    timed_out: AtomicU64,
+    state: AtomicU8,
+}
+
+impl ScriptGauges {
+    /// Memory used by the Lua VM.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    /// The number of cached scripts.
+    pub fn cached(&self) -> u64 {
+        self.cached.load(Relaxed)
+    }
+
+    /// Runs that were aborted at the time limit.
+    pub fn timed_out(&self) -> u64 {
+        self.timed_out.load(Relaxed)
+    }
+
+    pub(crate) fn set_bytes(&self, bytes: usize) {
+        self.bytes.store(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn set_cached(&self, scripts: usize) {
+        self.cached.store(scripts as u64, Relaxed);
+    }
+
+    pub(crate) fn count_timeout(&self) {
+        self.timed_out.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn set_running(&self, is_running: bool) {
+        self.state.store(if is_running { RUNNING } else { IDLE }, Relaxed);
+    }
+
+    /// Marks the script as finished, so that it cannot be killed. Returns false if it already was.
+    pub(crate) fn commit(&self) -> bool {
+        self.state.swap(IDLE, Relaxed) != KILLED
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.state.load(Relaxed) == KILLED
+    }
+
+    /// Aborts the running script. Returns whether one is running.
+    pub fn kill(&self) -> bool {
+        self.state.compare_exchange(RUNNING, KILLED, Relaxed, Relaxed) != Err(IDLE)
+    }
+}

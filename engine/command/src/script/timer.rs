@@ -1,0 +1,48 @@
+//! The time limit of scripts.
+
+use std::time::Duration;
+
+/// The time charged for each check if there is no clock.
+const TIME_PER_CHECK: Duration = Duration::from_micros(100);
+
+/// The time limit of scripts, and the clock that measures it.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptTime {
+    /// The limit for one script, or for all scripts of one transaction. Zero disables scripts.
+    pub max: Duration,
+    /// Reads the CPU time of the calling thread. Without a clock, steps are counted, which makes
+    /// replays deterministic.
+    pub clock: Option<fn() -> Duration>,
+}
+
+impl Default for ScriptTime {
+    /// Two seconds, since requests that wait for the shard meanwhile time out after five.
+    fn default() -> Self {
+        Self { max: Duration::from_secs(2), clock: None }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Timer {
+    pub time: ScriptTime,
+    /// The time of the first check. A short script finishes before any check.
+    started_at: Option<Duration>,
+    spent: Duration,
+}
+
+impl Timer {
+    pub(super) fn is_up(&mut self) -> bool {
+        self.spent = match self.time.clock.map(|read| read()) {
+            Some(now) => now.saturating_sub(*self.started_at.get_or_insert(now)).max(self.spent),
+            None => self.spent + TIME_PER_CHECK,
+        };
+        self.spent > self.time.max
+    }
+
+    /// Resets the timer, and returns how long scripts have run since the previous reset.
+    #[inline]
+    pub(super) fn restart(&mut self) -> Duration {
+        self.started_at = None;
+        std::mem::take(&mut self.spent)
+    }
+}

@@ -1,0 +1,198 @@
+//! TYPE, and the internal commands on one slot: the parts of WATCH, and of whole-keyspace commands
+//! such as SCAN, KEYS and FLUSHDB.
+
+use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::limits::FRAME_BYTES_AIM;
+use piccolo_store::keyspace::Keyspace;
+use piccolo_store::{Entry, WALK_BITS};
+
+use super::bad_argument::BadArgument;
+use super::databases;
+use super::sweep_options::ScanOptions;
+use super::{glob, key_at};
+
+/// Maximum number of entries that one SCAN step visits, whatever its COUNT: about a millisecond of
+/// work.
+const SCAN_ENTRIES_MAX: usize = 4096;
+
+/// A SCAN step stops once its keys reach this many bytes, so that a page fits in one frame.
+const SCAN_BYTES_MAX: usize = FRAME_BYTES_AIM;
+
+/// TYPE
+pub(super) fn kind(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let entry = keyspace.get_no_touch(key_at(args, keyspace, 1));
+    reply.status(entry.map_or("none", |entry| entry.type_name()));
+}
+
+/// `EXPECT key token`: 1 if the key is unmodified since `VERSION` returned this token; else 0.
+pub(super) fn expect(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let Some(token) = number::parse_u64(args.get(2)) else {
+        return BadArgument::Integer.write(reply);
+    };
+    reply.integer(keyspace.is_unmodified(key_at(args, keyspace, 1), token).into());
+}
+
+/// `VERSION key`: [watches](Keyspace::watch) the key, and returns its token as a signed number.
+pub(super) fn version(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    reply.integer(keyspace.watch(key_at(args, keyspace, 1)).cast_signed());
+}
+
+/// `SLOT.COUNT`: the number of entries, including expired entries that are not yet deleted.
+pub(super) fn count(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    reply.integer(keyspace.len() as i64);
+}
+
+/// `SLOT.SCAN cursor count [MATCH pattern] [TYPE type]`: visits about `count` entries whose hash is
+/// at least `cursor`, fewer if their keys are long. Replies with the next cursor (null at the end)
+/// and the keys.
+pub(super) fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let Some(scan) = ScanStep::parse(args) else { return BadArgument::Syntax.write(reply) };
+    let (next, found) = scan.run(keyspace);
+    reply.array(2);
+    match next {
+        Some(hash) => reply.bulk(itoa::Buffer::new().format(hash).as_bytes()),
+        None => reply.null(),
+    }
+    found.write(reply);
+}
+
+/// SCAN of a single-slot database. The cursor is the top bits of a key hash.
+pub(super) fn scan_single_slot_database(
+    options: &ScanOptions<'_>,
+    keyspace: &Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    const STEP: u64 = 1 << (u64::BITS - WALK_BITS);
+    let from = options.cursor.checked_mul(STEP);
+    let scan =
+        from.and_then(|from| ScanStep::new(from, options.count, options.filter.iter().copied()));
+    let (next, found) = scan.map(|scan| scan.run(keyspace)).unwrap_or_default();
+    reply.array(2);
+    reply.bulk(itoa::Buffer::new().format(next.unwrap_or(0) / STEP).as_bytes());
+    found.write(reply);
+}
+
+/// `SLOT.KEYS pattern`
+pub(super) fn keys(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let pattern = args.get(1);
+    let mut found = FoundKeys::default();
+    keyspace.walk(0, usize::MAX, |Entry { key, .. }| {
+        if glob::matches(pattern, key) {
+            found.push(key);
+        }
+        true
+    });
+    found.write(reply);
+}
+
+/// `SLOT.RANDOM seed`: the key whose hash follows `seed`, a random number of 64 bits; null if
+/// there is none.
+pub(super) fn random(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let Some(seed) = number::parse_u64(args.get(1)) else {
+        return BadArgument::Integer.write(reply);
+    };
+    write_key_after(seed, keyspace, reply);
+}
+
+/// Replies with the first key whose hash is at least `seed`, wrapping around; null if there is
+/// none.
+pub(super) fn write_key_after(seed: u64, keyspace: &Keyspace<'_>, reply: &mut Reply<'_>) {
+    let mut chosen = None;
+    for from in [seed, 0] {
+        keyspace.walk(from, usize::MAX, |Entry { key, .. }| {
+            // Keep the first key: entries with the same hash are visited even after `false`.
+            chosen.get_or_insert_with(|| key.to_vec());
+            false
+        });
+        if chosen.is_some() {
+            break;
+        }
+    }
+    match chosen {
+        Some(key) => reply.bulk(&key),
+        None => reply.null(),
+    }
+}
+
+/// `SLOT.CLEAR`
+pub(super) fn clear(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    keyspace.clear_and_keep();
+    reply.ok();
+}
+
+/// `SLOT.CLEARALL`
+pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    keyspace.clear_all();
+    reply.ok();
+}
+
+/// `IN database`: selects the database within a transaction. Replies 1, like an EXPECT that holds.
+pub(super) fn select(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let selected = databases::parse(args.get(1)).map(|database| keyspace.select(database));
+    reply.integer(selected.is_ok().into());
+}
+
+struct ScanStep<'a> {
+    from: u64,
+    entries_max: usize,
+    pattern: Option<&'a [u8]>,
+    type_name: Option<&'a [u8]>,
+}
+
+impl<'a> ScanStep<'a> {
+    fn parse(args: &Args<'a>) -> Option<Self> {
+        let from = number::parse_u64(args.get(1))?;
+        let count = usize::try_from(number::parse_u64(args.get(2))?).ok()?;
+        Self::new(from, count, args.iter().skip(3))
+    }
+
+    fn new(from: u64, count: usize, mut filter: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
+        let entries_max = count.clamp(1, SCAN_ENTRIES_MAX);
+        let mut scan = Self { from, entries_max, pattern: None, type_name: None };
+        while let Some(word) = filter.next() {
+            let operand = filter.next()?;
+            if word.eq_ignore_ascii_case(b"match") {
+                scan.pattern = Some(operand);
+            } else if word.eq_ignore_ascii_case(b"type") {
+                scan.type_name = Some(operand);
+            } else {
+                return None;
+            }
+        }
+        Some(scan)
+    }
+
+    /// Runs the step. Returns the hash to continue from, and the keys.
+    fn run(&self, keyspace: &Keyspace<'_>) -> (Option<u64>, FoundKeys) {
+        let mut found = FoundKeys::default();
+        let next = keyspace.walk(self.from, self.entries_max, |entry @ Entry { key, .. }| {
+            let is_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
+            if self.type_name.is_none_or(is_type)
+                && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
+            {
+                found.push(key);
+            }
+            found.bulks.len() < SCAN_BYTES_MAX
+        });
+        (next, found)
+    }
+}
+
+/// Buffers the keys of a reply, since the array's length is known only after the last key.
+#[derive(Default)]
+struct FoundKeys {
+    keys: usize,
+    bulks: Vec<u8>,
+}
+
+impl FoundKeys {
+    fn push(&mut self, key: &[u8]) {
+        self.keys += 1;
+        Reply::new(&mut self.bulks, false).bulk(key);
+    }
+
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.array(self.keys);
+        reply.raw(&self.bulks);
+    }
+}

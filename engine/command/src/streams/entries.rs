@@ -1,0 +1,150 @@
+//! XADD, XLEN, XRANGE, XREVRANGE, XDEL and XSETID: the stream commands that ignore consumer groups.
+
+use piccolo_resp::Args;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_store::collection::Element;
+
+use super::id::{Id, IdSpec};
+use super::layout::{Stream, StreamMetadata, alter};
+use super::reply_budget::{ReplyBudget, fields_bytes};
+use super::trim::Trim;
+use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::{BadArgument, integer};
+use crate::collections::arguments::{End, is_keyword};
+use crate::collections::call::{Call, Outcome};
+
+/// `key [NOMKSTREAM] [trimming] id field value [field value ...]`
+pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let (args, mut trim, mut creates) = (call.args, Trim::default(), true);
+    let mut at = trim.parse_options(args, 2)?;
+    while at < args.len() && is_keyword(args.get(at), "nomkstream") {
+        (at, creates) = (trim.parse_options(args, at + 1)?, false);
+    }
+    let id_spec = args.iter().nth(at).map_or(Ok(IdSpec::Auto), IdSpec::parse)?;
+    trim.check(false)?;
+    let fields = fields(args, at + 1)?;
+    if id_spec == IdSpec::Exactly(Id::ZERO) {
+        return Err(BadStream::ZeroId.into());
+    }
+    let now = call.keyspace.now();
+    alter(call.keyspace, call.key, |stream| {
+        if !creates && !stream.read().exists() {
+            call.reply.null();
+            return Ok(());
+        }
+        let metadata = stream.read().metadata();
+        let id = id_spec.assign(metadata.last, now)?;
+        stream.set_metadata(StreamMetadata {
+            last: id,
+            entries_added: metadata.entries_added.saturating_add(1),
+            ..metadata
+        });
+        stream.add_entry(id, fields);
+        trim.apply(stream);
+        id.write(call.reply);
+        Ok(())
+    })?
+}
+
+/// The field-value pairs from argument `first` on. Their size is limited, because an entry too long
+/// for any reply would stall the stream's consumer groups.
+fn fields<'a>(
+    args: &Args<'a>,
+    first: usize,
+) -> Result<impl Iterator<Item = Element<'a>>, BadArgument> {
+    let indices = first..args.len();
+    if indices.is_empty() || indices.len() % 2 == 1 {
+        return Err(BadArgument::Arity("xadd"));
+    }
+    let fields =
+        indices.step_by(2).map(|at| Element { name: args.get(at), value: args.get(at + 1) });
+    if fields_bytes(fields.clone()) > VALUE_BYTES_MAX {
+        return Err(BadStream::EntryTooLong(VALUE_BYTES_MAX).into());
+    }
+    Ok(fields)
+}
+
+pub(super) fn xlen(call: &mut Call<'_, '_, '_>) -> Outcome {
+    call.reply.count(Stream::at(call.keyspace, call.key)?.len());
+    Ok(())
+}
+
+/// `key start end [COUNT count]`; XREVRANGE has `end` before `start`.
+pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> Outcome {
+    let ids = match from {
+        End::Head => Id::between(call.args.get(2), call.args.get(3))?,
+        End::Tail => Id::between(call.args.get(3), call.args.get(2))?,
+    };
+    let (mut words, mut count) = (call.args.iter().skip(4), usize::MAX);
+    while let Some(option) = words.next() {
+        let word =
+            words.next().filter(|_| is_keyword(option, "count")).ok_or(BadArgument::Syntax)?;
+        count = integer(word)?.max(0) as usize;
+    }
+    let (stream, mut budget) =
+        (Stream::at(call.keyspace, call.key)?, ReplyBudget::for_read(call.reply));
+    match from {
+        _ if count == 0 && stream.exists() => call.reply.null_array(),
+        End::Head => budget.write_entries(stream.entries(ids).take(count), call.reply)?,
+        End::Tail => budget.write_entries(stream.entries_back(ids).take(count), call.reply)?,
+    }
+    Ok(())
+}
+
+/// `key id [id ...]`
+pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> Outcome {
+    alter(call.keyspace, call.key, |stream| {
+        let mut ids = if stream.read().exists() {
+            Id::parse_all(call.args.iter().skip(2))?
+        } else {
+            Vec::new()
+        };
+        ids.retain(|id| stream.remove_entry(*id));
+        call.reply.count(ids.len());
+        let metadata = stream.read().metadata();
+        if let Some(id) = ids.into_iter().max().filter(|id| *id > metadata.max_deleted_id) {
+            stream.set_metadata(StreamMetadata { max_deleted_id: id, ..metadata });
+        }
+        Ok(())
+    })?
+}
+
+/// `key id [ENTRIESADDED count] [MAXDELETEDID id]`
+pub(super) fn xsetid(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let last = Id::parse(call.args.get(2))?;
+    let (added, deleted) = parse_xsetid_options(call.args, last)?;
+    let stream = Stream::at(call.keyspace, call.key)?;
+    let old = stream.metadata();
+    if !stream.exists() {
+        return Err(BadArgument::NoSuchKey);
+    } else if last < old.max_deleted_id {
+        return Err(BadStream::IdBelow("current max_deleted_entry_id").into());
+    } else if stream.entries(last.greater_ids()).next().is_some() {
+        return Err(BadStream::IdBelow("the target stream top item").into());
+    } else if added.is_some_and(|added| added < stream.len() as i64) {
+        return Err(BadStream::EntriesAddedTooSmall.into());
+    }
+    let max_deleted_id = if deleted == Id::ZERO { old.max_deleted_id } else { deleted };
+    let metadata =
+        StreamMetadata { last, max_deleted_id, entries_added: added.unwrap_or(old.entries_added) };
+    alter(call.keyspace, call.key, |stream| stream.set_metadata(metadata))?;
+    call.reply.ok();
+    Ok(())
+}
+
+fn parse_xsetid_options(args: &Args<'_>, last: Id) -> Result<(Option<i64>, Id), BadArgument> {
+    let (mut words, mut added, mut deleted) = (args.iter().skip(3), None, Id::ZERO);
+    while let Some(option) = words.next() {
+        match words.next() {
+            Some(word) if is_keyword(option, "entriesadded") => added = Some(integer(word)?),
+            Some(word) if is_keyword(option, "maxdeletedid") => deleted = Id::parse(word)?,
+            _ => return Err(BadArgument::Syntax),
+        }
+        if added.is_some_and(i64::is_negative) {
+            return Err(BadStream::EntriesAdded.into());
+        } else if last < deleted {
+            return Err(BadStream::IdBelow("the provided max_deleted_entry_id").into());
+        }
+    }
+    Ok((added, deleted))
+}

@@ -1,0 +1,81 @@
+//! XACK and XPENDING, on the pending entries list (PEL): entries delivered but not acknowledged.
+
+use super::groups;
+use super::id::Id;
+use super::layout::{Stream, alter_groups};
+use super::reply_budget::ReplyBudget;
+use crate::bad_argument::{BadArgument, integer};
+use crate::collections::arguments::is_keyword;
+use crate::collections::call::{Call, Outcome};
+
+/// The idle time. It is never negative, although an earlier leader's clock may have been ahead.
+pub(super) fn idle_ms(since_ms: i64, now_ms: i64) -> i64 {
+    now_ms.saturating_sub(since_ms).max(0)
+}
+
+/// `key group id [id ...]`
+pub(super) fn xack(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let group = call.args.get(2);
+    alter_groups(call.keyspace, call.key, |stream| {
+        let ids = match stream.read().group(group) {
+            Some(_) => Id::parse_all(call.args.iter().skip(3))?,
+            None => Vec::new(),
+        };
+        call.reply.count(ids.into_iter().filter(|id| stream.remove_pending(group, *id)).count());
+        Ok(())
+    })?
+}
+
+/// `key group [[IDLE millis] start end count [consumer]]`
+pub(super) fn xpending(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let words: Vec<_> = call.args.iter().skip(3).collect();
+    match words.len() {
+        0 => summary(call),
+        3..=6 if is_keyword(words[0], "idle") => list(call, integer(words[1])?, &words[2..]),
+        3..=6 => list(call, 0, &words),
+        _ => Err(BadArgument::Syntax),
+    }
+}
+
+fn summary(Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>) -> Outcome {
+    let stream = Stream::at(keyspace, *key)?;
+    let group = groups::of_command(stream, args)?.name;
+    reply.array(4);
+    reply.count(stream.pending_count(group, None));
+    let Some([least, greatest]) = stream.pending_bounds(group) else {
+        reply.null();
+        reply.null();
+        reply.null_array();
+        return Ok(());
+    };
+    least.write(reply);
+    greatest.write(reply);
+    let counts = stream.pending_counts(group);
+    ReplyBudget::for_read(reply).array(counts.iter().map(|(name, _)| name.len()), reply)?;
+    for (name, count) in counts {
+        reply.array(2);
+        reply.bulk(name);
+        reply.bulk(count.to_string().as_bytes());
+    }
+    Ok(())
+}
+
+fn list(call: &mut Call<'_, '_, '_>, idle_ms_min: i64, words: &[&[u8]]) -> Outcome {
+    let [start, end, count, consumer @ ..] = words else { return Err(BadArgument::Syntax) };
+    let (count, ids) = (integer(count)?.max(0) as usize, Id::between(start, end)?);
+    let now_ms = call.keyspace.now().0 as i64;
+    let stream = Stream::at(call.keyspace, call.key)?;
+    let group = groups::of_command(stream, call.args)?.name;
+    let all = stream.pending_in_range(group, consumer.first().copied(), ids);
+    let listed = all.filter(|it| idle_ms(it.delivered_ms, now_ms) >= idle_ms_min).take(count);
+    ReplyBudget::for_read(call.reply)
+        .array(listed.clone().map(|it| it.consumer.len()), call.reply)?;
+    for pending in listed {
+        call.reply.array(4);
+        pending.id.write(call.reply);
+        call.reply.bulk(pending.consumer);
+        call.reply.integer(idle_ms(pending.delivered_ms, now_ms));
+        call.reply.integer(pending.deliveries);
+    }
+    Ok(())
+}

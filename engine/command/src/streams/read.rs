@@ -1,0 +1,216 @@
+//! XREAD and XREADGROUP: read the entries after an id, from one or more streams in one slot.
+
+use piccolo_resp::Reply;
+use piccolo_store::keyspace::Key;
+
+use super::groups::{self, CallingConsumer};
+use super::id::Id;
+use super::lag::StreamStats;
+use super::layout::{Group, Pending, Stream, Writer, alter_groups};
+use super::reply_budget::{ITEM_BYTES, ReplyBudget, write_delivered};
+use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::{BadArgument, integer};
+use crate::collections::arguments::is_keyword;
+use crate::collections::call::{Call, Outcome};
+
+/// The id that stands for `>`, as in Redis: the entries never delivered to the group.
+const UNDELIVERED: Id = Id::MAX;
+
+const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";
+
+/// `[GROUP group consumer] [COUNT count] [NOACK] STREAMS key [key ...] id [id ...]`
+struct Request<'a> {
+    caller: Option<CallingConsumer<'a>>,
+    count: usize,
+    keeps_pending: bool,
+    /// Each stream's key, and the id after which to read.
+    streams: Vec<(Key<'a>, Id)>,
+}
+
+impl<'a> Request<'a> {
+    fn parse(call: &mut Call<'a, '_, '_>, in_group: bool) -> Result<Self, BadArgument> {
+        let mut request =
+            Self { caller: None, count: usize::MAX, keeps_pending: true, streams: Vec::new() };
+        let first = request.parse_options(call, in_group)?;
+        let words = call.args.len() - first;
+        match (words % 2, in_group) {
+            (1, true) => Err(BadStream::Unbalanced("xreadgroup", '>')),
+            (1, false) => Err(BadStream::Unbalanced("xread", '$')),
+            (_, true) if request.caller.is_none() => Err(BadStream::MissingGroupOption),
+            _ => Ok(()),
+        }?;
+        for at in first..first + words / 2 {
+            let key = call.keyspace.key(call.args.get(at));
+            let stream = Stream::at(call.keyspace, key)?;
+            if let Some(caller) = request.caller {
+                groups::find(stream, key.bytes, caller.group, IN_XREADGROUP)?;
+            }
+            let id = match (call.args.get(at + words / 2), in_group) {
+                (b"$", true) => Err(BadStream::LastIdInXreadgroup),
+                (b"$", false) => Ok(stream.metadata().last),
+                (b">", true) => Ok(UNDELIVERED),
+                (b">", false) => Err(BadStream::NewIdInXread),
+                (word, _) => Id::parse(word),
+            };
+            request.streams.push((key, id?));
+        }
+        Ok(request)
+    }
+
+    /// Parses the options before STREAMS. Returns the argument index of the first key.
+    fn parse_options(
+        &mut self,
+        call: &Call<'a, '_, '_>,
+        in_group: bool,
+    ) -> Result<usize, BadArgument> {
+        let (args, mut at) = (call.args, 1);
+        let allow = |option| in_group.then_some(()).ok_or(BadStream::OnlyInXreadgroup(option));
+        loop {
+            let has =
+                |option, operands| at + operands < args.len() && is_keyword(args.get(at), option);
+            if has("streams", 1) {
+                return Ok(at + 1);
+            } else if has("block", 1) {
+                return Err(BadStream::Block.into());
+            } else if has("count", 1) {
+                let count = integer(args.get(at + 1))?;
+                (self.count, at) = (if count > 0 { count as usize } else { usize::MAX }, at + 2);
+            } else if has("group", 2) {
+                allow("GROUP")?;
+                (self.caller, at) = (Some(CallingConsumer::at(call, at + 1)?), at + 3);
+            } else if has("noack", 0) {
+                allow("NOACK")?;
+                (self.keeps_pending, at) = (false, at + 1);
+            } else {
+                return Err(BadArgument::Syntax);
+            }
+        }
+    }
+}
+
+pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let request = Request::parse(call, false)?;
+    let (mut replies, mut budget) = (StreamReplies::default(), ReplyBudget::for_read(call.reply));
+    // Parsing has already counted the keyspace hits and misses.
+    call.keyspace.set_reading(false);
+    for (key, id) in request.streams {
+        let entries = Stream::at(call.keyspace, key)?.entries(id.greater_ids()).take(request.count);
+        if entries.clone().next().is_some() {
+            budget.charge(ITEM_BYTES + key.bytes.len())?;
+            budget.write_entries(entries, &mut replies.begin(key, call.reply))?;
+        }
+    }
+    replies.write(call.reply);
+    Ok(())
+}
+
+/// Delivers as many entries as fit in the reply, and fails only if not even one fits.
+pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let Request { caller, count, keeps_pending, streams } = Request::parse(call, true)?;
+    let caller = caller.ok_or(BadStream::MissingGroupOption)?;
+    let (mut replies, mut budget) =
+        (StreamReplies::default(), ReplyBudget::for_delivery(call.reply, caller));
+    budget.charge(streams.iter().map(|(key, _)| ITEM_BYTES + key.bytes.len()).sum())?;
+    for (key, id) in streams {
+        let stream = Stream::at(call.keyspace, key)?;
+        let group = groups::find(stream, key.bytes, caller.group, IN_XREADGROUP)?;
+        let ids = if id == UNDELIVERED {
+            ids_that_fit(
+                stream,
+                stream.entries(group.last_delivered.greater_ids()).map(|it| it.id).take(count),
+                &mut budget,
+            )
+        } else {
+            let own =
+                stream.pending_in_range(caller.group, Some(caller.consumer), id.greater_ids());
+            ids_that_fit(stream, own.map(|it| it.id).take(count), &mut budget)
+        };
+        let ids = match ids {
+            Err(_) if replies.count > 0 => break,
+            ids => ids?,
+        };
+        if id != UNDELIVERED || !ids.is_empty() {
+            write_delivered(stream, &ids, &mut replies.begin(key, call.reply));
+        }
+        alter_groups(call.keyspace, key, |stream| match id {
+            _ if ids.is_empty() => caller.record_seen(stream, false),
+            UNDELIVERED => {
+                advance(stream, group, &ids);
+                deliver(stream, caller, if keeps_pending { &ids } else { &[] });
+            }
+            _ => deliver_again(stream, caller, &ids),
+        })?;
+    }
+    replies.write(call.reply);
+    Ok(())
+}
+
+/// The longest prefix of `ids` whose entries fit in `budget`; an error if the first does not fit.
+fn ids_that_fit(
+    stream: Stream<'_>,
+    ids: impl Iterator<Item = Id>,
+    budget: &mut ReplyBudget,
+) -> Result<Vec<Id>, BadArgument> {
+    let mut taken = Vec::new();
+    for id in ids {
+        match budget.charge_entry(stream, id) {
+            Ok(()) => taken.push(id),
+            Err(error) if taken.is_empty() => return Err(error),
+            Err(_) => break,
+        }
+    }
+    Ok(taken)
+}
+
+fn advance(stream: &mut Writer<'_, '_>, group: Group<'_>, ids: &[Id]) {
+    let stats = StreamStats::of(stream.read());
+    stream.set_group(ids.iter().fold(group, |group, id| stats.advance(group, *id)));
+}
+
+fn deliver(stream: &mut Writer<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
+    let CallingConsumer { group, consumer, now_ms } = caller;
+    for &id in ids {
+        stream.set_pending(group, Pending { id, delivered_ms: now_ms, deliveries: 1, consumer });
+    }
+    caller.record_seen(stream, !ids.is_empty());
+}
+
+fn deliver_again(stream: &mut Writer<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
+    let CallingConsumer { group, consumer, now_ms } = caller;
+    for &id in ids {
+        if let Some(old) = stream.read().entry(id).and(stream.read().pending(group, id)) {
+            let deliveries = old.deliveries.saturating_add(1);
+            stream.set_pending(group, Pending { id, delivered_ms: now_ms, deliveries, consumer });
+        }
+    }
+    caller.record_seen(stream, false);
+}
+
+/// Buffers the per-stream replies until the number of streams with results is known.
+#[derive(Default)]
+struct StreamReplies {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl StreamReplies {
+    /// Starts the reply of one more stream. The caller writes the entries to the result.
+    fn begin(&mut self, key: Key<'_>, whole: &Reply<'_>) -> Reply<'_> {
+        self.count += 1;
+        let mut part = Reply::new(&mut self.bytes, whole.resp3());
+        if !whole.resp3() {
+            part.array(2);
+        }
+        part.bulk(key.bytes);
+        part
+    }
+
+    fn write(self, reply: &mut Reply<'_>) {
+        match self.count {
+            0 => reply.null_array(),
+            count if reply.resp3() => reply.map(count),
+            count => reply.array(count),
+        }
+        reply.raw(&self.bytes);
+    }
+}

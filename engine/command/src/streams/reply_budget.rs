@@ -1,0 +1,113 @@
+//! The size budget of stream replies, which are measured before they are written.
+
+use piccolo_resp::reply::{REPLY_BYTES_MAX, Reply, bulk_bytes};
+use piccolo_schema::limits::COMMAND_BYTES_MAX;
+use piccolo_store::collection::Element;
+
+use super::groups::CallingConsumer;
+use super::id::Id;
+use super::layout::{Entry, Stream};
+use crate::bad_argument::streams::BadStream;
+use crate::collections::call::Outcome;
+
+/// An upper bound on the reply bytes of one list item apart from its names or fields: an id and
+/// some numbers.
+pub(super) const ITEM_BYTES: usize = 112;
+
+/// The number of bytes that a reply may take.
+pub(super) struct ReplyBudget {
+    total: usize,
+    left: usize,
+    /// The bytes charged for each delivered entry in addition to its fields.
+    delivery_bytes: usize,
+}
+
+impl ReplyBudget {
+    pub(super) fn for_read(reply: &Reply<'_>) -> Self {
+        let total = reply.budget(REPLY_BYTES_MAX);
+        Self { total, left: total, delivery_bytes: 0 }
+    }
+
+    /// The budget of a command that delivers entries. The reply to a write must fit in one frame
+    /// between nodes, or it would be lost. So must the change, in which each pending entry repeats
+    /// the group and consumer names; and the command must not take seconds.
+    pub(super) fn for_delivery(reply: &Reply<'_>, caller: CallingConsumer<'_>) -> Self {
+        let total = reply.budget(COMMAND_BYTES_MAX);
+        Self {
+            total,
+            left: total,
+            delivery_bytes: 8 * (ITEM_BYTES + caller.group.len() + caller.consumer.len()),
+        }
+    }
+
+    pub(super) fn charge(&mut self, bytes: usize) -> Outcome {
+        self.left = self.left.checked_sub(bytes).ok_or(BadStream::ReplyTooLong(self.total))?;
+        Ok(())
+    }
+
+    /// Charges for `count` entries that are delivered without their fields (JUSTID).
+    pub(super) fn charge_ids(&mut self, count: usize) -> Outcome {
+        self.charge(self.delivery_bytes * count)
+    }
+
+    /// Charges for one entry that [`write_delivered`] will write.
+    pub(super) fn charge_entry(&mut self, stream: Stream<'_>, id: Id) -> Outcome {
+        self.charge(
+            self.delivery_bytes + stream.entry(id).map_or(0, |entry| fields_bytes(entry.fields)),
+        )
+    }
+
+    /// Charges for items whose names or fields have these lengths, and writes their array header.
+    pub(super) fn array(
+        &mut self,
+        lengths: impl Iterator<Item = usize>,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let mut count = 0;
+        for bytes in lengths {
+            self.charge(ITEM_BYTES + bytes)?;
+            count += 1;
+        }
+        reply.array(count);
+        Ok(())
+    }
+
+    pub(super) fn write_entries<'e>(
+        &mut self,
+        entries: impl Iterator<Item = Entry<'e>> + Clone,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        self.array(entries.clone().map(|entry| fields_bytes(entry.fields)), reply)?;
+        entries.for_each(|entry| write_entry(entry, reply));
+        Ok(())
+    }
+}
+
+/// The reply bytes of an entry's fields.
+pub(super) fn fields_bytes<'f>(fields: impl Iterator<Item = Element<'f>>) -> usize {
+    fields.map(|field| bulk_bytes(field.name.len()) + bulk_bytes(field.value.len())).sum()
+}
+
+pub(super) fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
+    reply.array(2);
+    entry.id.write(reply);
+    reply.array(2 * entry.fields.clone().count());
+    for field in entry.fields {
+        reply.bulk(field.name);
+        reply.bulk(field.value);
+    }
+}
+
+/// Writes the entries with these ids. A deleted entry has null instead of its fields.
+pub(super) fn write_delivered(stream: Stream<'_>, ids: &[Id], reply: &mut Reply<'_>) {
+    reply.array(ids.len());
+    for id in ids {
+        if let Some(entry) = stream.entry(*id) {
+            write_entry(entry, reply);
+        } else {
+            reply.array(2);
+            id.write(reply);
+            reply.null_array();
+        }
+    }
+}

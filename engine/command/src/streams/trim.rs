@@ -1,0 +1,100 @@
+//! Removing the oldest entries: XTRIM, and the same options of XADD.
+
+use piccolo_resp::Args;
+
+use super::id::Id;
+use super::layout::{Writer, alter};
+use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::{BadArgument, integer};
+use crate::collections::arguments::is_keyword;
+use crate::collections::call::{Call, Outcome};
+
+/// The default LIMIT of approximate (`~`) trimming, in entries (source: redis).
+const APPROXIMATE_LIMIT: usize = 10_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Threshold {
+    MaxLen(usize),
+    MinId(Id),
+}
+
+/// `[MAXLEN | MINID [= | ~] threshold] [LIMIT count]`
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Trim {
+    threshold: Option<Threshold>,
+    is_approximate: bool,
+    limit: Option<usize>,
+}
+
+impl Trim {
+    /// Parses trimming options from argument `at` on. Returns the index of the first other
+    /// argument.
+    pub(super) fn parse_options(
+        &mut self,
+        args: &Args<'_>,
+        mut at: usize,
+    ) -> Result<usize, BadArgument> {
+        while at + 1 < args.len() {
+            let (option, next) = (args.get(at), args.get(at + 1));
+            if is_keyword(option, "limit") {
+                self.limit = Some(parse_non_negative(next, "LIMIT")?);
+            } else if is_keyword(option, "maxlen") || is_keyword(option, "minid") {
+                if self.threshold.is_some() {
+                    return Err(BadStream::TwoThresholds.into());
+                }
+                self.is_approximate = next == b"~";
+                at += usize::from(matches!(next, b"~" | b"=") && at + 2 < args.len());
+                self.threshold = Some(if is_keyword(option, "maxlen") {
+                    Threshold::MaxLen(parse_non_negative(args.get(at + 1), "MAXLEN")?)
+                } else {
+                    Threshold::MinId(Id::parse(args.get(at + 1))?)
+                });
+            } else {
+                break;
+            }
+            at += 2;
+        }
+        Ok(at)
+    }
+
+    /// Checks that the options are compatible.
+    pub(super) fn check(self, needs_threshold: bool) -> Result<(), BadStream> {
+        match (self.threshold, self.limit) {
+            (None, Some(1..)) => Err(BadStream::LimitWithout("specifying a trimming strategy")),
+            (None, _) if needs_threshold => Err(BadStream::NoThreshold),
+            (_, Some(_)) if !self.is_approximate => {
+                Err(BadStream::LimitWithout("the special ~ option"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Trims the stream. Returns the number of entries removed.
+    pub(super) fn apply(self, stream: &mut Writer<'_, '_>) -> usize {
+        let surplus = match self.threshold {
+            Some(Threshold::MaxLen(len)) => stream.read().len().saturating_sub(len),
+            Some(Threshold::MinId(id)) => stream.read().count_before(id),
+            None => return 0,
+        };
+        let count = match self.limit.or(self.is_approximate.then_some(APPROXIMATE_LIMIT)) {
+            Some(limit @ 1..) => surplus.min(limit),
+            _ => surplus,
+        };
+        stream.remove_oldest(count);
+        count
+    }
+}
+
+fn parse_non_negative(word: &[u8], option: &'static str) -> Result<usize, BadArgument> {
+    usize::try_from(integer(word)?).map_err(|_| BadStream::Negative(option).into())
+}
+
+pub(super) fn xtrim(call: &mut Call<'_, '_, '_>) -> Outcome {
+    let mut trim = Trim::default();
+    if trim.parse_options(call.args, 2)? < call.args.len() {
+        return Err(BadArgument::Syntax);
+    }
+    trim.check(true)?;
+    call.reply.count(alter(call.keyspace, call.key, |stream| trim.apply(stream))?);
+    Ok(())
+}

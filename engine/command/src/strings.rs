@@ -1,0 +1,270 @@
+//! The string commands on one key: GET, SET, APPEND and others.
+
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::collection::CollectionError;
+use piccolo_store::keyspace::{Key, Keyspace};
+use piccolo_store::{Entry, LONG_VALUE_BYTES_MIN};
+
+use super::bad_argument::{BadArgument, integer, write_integer, write_wrong_type};
+use super::key_at;
+use super::options::{self, Condition, Expiry, Options, Unit};
+
+pub(super) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    write_value(keyspace, key_at(args, keyspace, 1), reply);
+}
+
+pub(super) fn set(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    if args.len() == 3 {
+        keyspace.put(key, args.get(2), None);
+        return reply.ok();
+    }
+    match Options::parse_set(args, keyspace.now()) {
+        Ok(options) => set_with(key, args.get(2), &options, keyspace, reply),
+        Err(error) => error.write(reply),
+    }
+}
+
+pub(super) fn setnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let missing = keyspace.get(key).is_none();
+    if missing {
+        keyspace.put(key, args.get(2), None);
+    }
+    reply.integer(i64::from(missing));
+}
+
+pub(super) fn setex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    set_with_ttl(Unit::Seconds, "setex", args, keyspace, reply);
+}
+
+pub(super) fn psetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    set_with_ttl(Unit::Millis, "psetex", args, keyspace, reply);
+}
+
+pub(super) fn getset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let options = Options { condition: Condition::Always, get: true, expiry: Expiry::Unspecified };
+    set_with(key_at(args, keyspace, 1), args.get(2), &options, keyspace, reply);
+}
+
+pub(super) fn getdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    if write_value(keyspace, key, reply) {
+        keyspace.remove(key);
+    }
+}
+
+pub(super) fn getex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let validate_expiry = match options::parse_getex(args) {
+        Ok(validate_expiry) => validate_expiry,
+        Err(error) => return error.write(reply),
+    };
+    let now = keyspace.now();
+    let Some(entry) = keyspace.get(key) else { return reply.null() };
+    if entry.is_collection {
+        return write_wrong_type(reply);
+    }
+    let expiry = match validate_expiry(now) {
+        Ok(expiry) => expiry,
+        Err(error) => return error.write(reply),
+    };
+    reply.bulk(entry.value);
+    let had_expiry = entry.expires.is_some();
+    match expiry {
+        Expiry::At(at) if at <= now => {
+            keyspace.remove(key);
+        }
+        Expiry::At(at) => {
+            keyspace.set_expires(key, Some(at));
+        }
+        Expiry::Never if had_expiry => {
+            keyspace.set_expires(key, None);
+        }
+        Expiry::Never | Expiry::Unspecified | Expiry::Keep => {}
+    }
+}
+
+/// `DELEX key [IFEQ value | IFNE value]`. The conditions on digests (XXH3) are refused.
+pub(super) fn delex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let condition = match args.len() {
+        2 => Condition::Always,
+        4 if args.get(2).eq_ignore_ascii_case(b"ifeq") => Condition::Equals(args.get(3)),
+        4 if args.get(2).eq_ignore_ascii_case(b"ifne") => Condition::Differs(args.get(3)),
+        4 => return BadArgument::Condition.write(reply),
+        _ => return BadArgument::Arity("delex").write(reply),
+    };
+    write_integer(remove_if(condition, key, keyspace), reply);
+}
+
+/// `DELIFEQ key value`
+pub(super) fn delifeq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    write_integer(remove_if(Condition::Equals(args.get(2)), key, keyspace), reply);
+}
+
+pub(super) fn strlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let Ok(entry) = keyspace.string(key_at(args, keyspace, 1)) else {
+        return write_wrong_type(reply);
+    };
+    reply.integer(entry.map_or(0, |entry| entry.value.len() as i64));
+}
+
+pub(super) fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let (key, more) = (key_at(args, keyspace, 1), args.get(2));
+    if more.is_empty()
+        && let Ok(Some(Entry { expires, .. })) = keyspace.string(key)
+    {
+        // As in Redis, this counts as a modification for WATCH.
+        keyspace.set_expires(key, expires);
+    }
+    write_integer(write_at(key, None, more, keyspace), reply);
+}
+
+pub(super) fn setrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let (key, patch) = (key_at(args, keyspace, 1), args.get(3));
+    let result = integer(args.get(2))
+        .and_then(|offset| usize::try_from(offset).map_err(|_| BadArgument::Offset))
+        .and_then(|offset| write_at(key, Some(offset), patch, keyspace));
+    write_integer(result, reply);
+}
+
+pub(super) fn getrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let (start, end) = match (integer(args.get(2)), integer(args.get(3))) {
+        (Ok(start), Ok(end)) => (start, end),
+        (Err(error), _) | (_, Err(error)) => return error.write(reply),
+    };
+    let Ok(entry) = keyspace.string(key) else { return write_wrong_type(reply) };
+    let value = entry.map_or(&b""[..], |entry| entry.value);
+    reply.bulk(range(value, start, end));
+}
+
+/// The old name of GETRANGE.
+pub(super) fn substr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    getrange(args, keyspace, reply);
+}
+
+/// Writes the key's string, or null, as the reply. Returns false after a WRONGTYPE error.
+#[inline]
+fn write_value(keyspace: &mut Keyspace<'_>, key: Key<'_>, reply: &mut Reply<'_>) -> bool {
+    match keyspace.get(key) {
+        Some(entry) if entry.is_collection => {
+            write_wrong_type(reply);
+            return false;
+        }
+        Some(entry) if entry.value.len() < LONG_VALUE_BYTES_MIN => reply.bulk(entry.value),
+        Some(_) => keyspace.long_value(key).into_iter().for_each(|value| reply.shared(value)),
+        None => reply.null(),
+    }
+    true
+}
+
+/// Deletes the key if it exists and the condition holds. Returns 1 if it was deleted, else 0.
+fn remove_if(
+    condition: Condition<'_>,
+    key: Key<'_>,
+    keyspace: &mut Keyspace<'_>,
+) -> Result<i64, BadArgument> {
+    Ok((holds(condition, keyspace.get(key))? && keyspace.remove(key)).into())
+}
+
+fn holds(condition: Condition<'_>, entry: Option<Entry<'_>>) -> Result<bool, CollectionError> {
+    match (condition, entry) {
+        (Condition::Equals(_) | Condition::Differs(_), Some(entry)) if entry.is_collection => {
+            Err(CollectionError::WrongType)
+        }
+        _ => Ok(condition.holds(entry.map(|entry| entry.value))),
+    }
+}
+
+fn set_with(
+    key: Key<'_>,
+    value: &[u8],
+    options: &Options<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    let old = keyspace.get(key);
+    let Ok(holds) = holds(options.condition, old) else { return write_wrong_type(reply) };
+    match old {
+        Some(old) if options.get && old.is_collection => return write_wrong_type(reply),
+        Some(old) if options.get => reply.bulk(old.value),
+        None if options.get => reply.null(),
+        _ if holds => reply.ok(),
+        _ => reply.null(),
+    }
+    if holds {
+        let expires = match options.expiry {
+            Expiry::At(at) => Some(at),
+            Expiry::Keep => old.and_then(|entry| entry.expires),
+            Expiry::Unspecified | Expiry::Never => None,
+        };
+        put_unless_expired(key, value, expires, keyspace);
+    }
+}
+
+fn set_with_ttl(
+    unit: Unit,
+    name: &'static str,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    let key = key_at(args, keyspace, 1);
+    match options::parse_expire_time(args.get(2), unit, keyspace.now(), name) {
+        Ok(at) => {
+            put_unless_expired(key, args.get(3), Some(at), keyspace);
+            reply.ok();
+        }
+        Err(error) => error.write(reply),
+    }
+}
+
+/// Writes the entry, or deletes the key if `expires` has already passed.
+fn put_unless_expired(
+    key: Key<'_>,
+    value: &[u8],
+    expires: Option<UnixMillis>,
+    keyspace: &mut Keyspace<'_>,
+) {
+    if expires.is_some_and(|at| at <= keyspace.now()) {
+        keyspace.remove(key);
+    } else {
+        keyspace.put(key, value, expires);
+    }
+}
+
+/// Overwrites the value with `patch` at `offset`, or appends if there is no offset. A gap is filled
+/// with zeros. Returns the new length. An empty patch at an offset changes nothing.
+pub(super) fn write_at(
+    key: Key<'_>,
+    offset: Option<usize>,
+    patch: &[u8],
+    keyspace: &mut Keyspace<'_>,
+) -> Result<i64, BadArgument> {
+    let bytes_max = keyspace.value_bytes_max();
+    let old = keyspace.string(key)?;
+    let old_bytes = old.map_or(0, |entry| entry.value.len());
+    if patch.is_empty() && (offset.is_some() || old.is_some()) {
+        return Ok(old_bytes as i64);
+    }
+    let start = offset.unwrap_or(old_bytes);
+    let end = start.checked_add(patch.len()).filter(|end| *end <= bytes_max);
+    let end = end.ok_or(BadArgument::TooLong)?;
+    keyspace.patch(key, start, patch);
+    Ok(end.max(old_bytes) as i64)
+}
+
+/// The bytes from `start` to `end` inclusive. Negative indices count from the end.
+fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
+    if start < 0 && end < 0 && start > end {
+        return b"";
+    }
+    let bytes = value.len() as i64;
+    let from_start = |index: i64| if index < 0 { (bytes + index).max(0) } else { index };
+    let (start, end) = (from_start(start), from_start(end).min(bytes - 1));
+    if start > end { b"" } else { &value[start as usize..=end as usize] }
+}

@@ -1,0 +1,20 @@
+//! A node as sans-IO state machines, which the real threads and the simulator both drive.
+//!
+//! * [`shard`]: one per core. Owns client connections, slots and their replicas, and peer links.
+//! * [`node`]: one per process. Owns membership, and tells the shards where slots belong.
+//! * [`lease`]: the heartbeats between nodes, on which leader leases depend.
+//! * [`stats`]: the counters that shards publish.
+//!
+//! Nothing here reads a clock, opens a socket or starts a thread.
+#![forbid(unsafe_code)]
+
+mod deprecated;
+pub mod lease;
+pub mod node;
+pub mod shard;
+pub mod stats;
+
+/// The tests of defragmentation need the allocator of the programs.
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: piccolo_store::allocator::Allocator = piccolo_store::allocator::Allocator;

@@ -1,0 +1,428 @@
+//! The node's control plane: turns gossip's membership into the member view and the target
+//! placement that the shards act on.
+//!
+//! Sans-IO like the shard: the reactor drives it in production, the simulator in tests.
+
+mod action;
+mod advice;
+mod departure;
+mod disk_health;
+mod failovers;
+mod instances;
+mod links;
+mod majority;
+mod observed;
+mod progress;
+mod readiness;
+mod replay;
+mod replication_log;
+mod reports;
+mod ring_members;
+mod roster;
+mod view;
+mod warnings;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use piccolo_gossip::{
+    Action as GossipAction, Event, Gossip, HeartbeatMessage, HeartbeatReply, Keys, Member, Reject,
+    RemoveError, Roster, State,
+};
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::time::Moment;
+
+use crate::lease::{Heartbeat, Heartbeats, PeerLeases};
+use crate::shard::{Control, Members, PollMode, TargetPlacement};
+
+use disk_health::DiskHealth;
+use failovers::Failovers;
+use instances::Instances;
+use links::Links;
+use majority::Majority;
+use replay::Replays;
+use replication_log::ReplicationLog;
+use reports::Reports;
+use ring_members::RingMembers;
+use roster::RosterState;
+use warnings::Warnings;
+
+pub use action::{NodeAction, Stop};
+pub use departure::Departure;
+pub use observed::Observed;
+pub use progress::{MigrationTotals, PendingMigrations, Progress};
+pub use roster::Persistence;
+
+/// How long the target placement must be unchanged before slots migrate toward it.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// The longest wait for that while the placement keeps changing.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Interval of the periodic check for state that changes with time alone.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Membership settings beyond those of gossip.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeConfig {
+    /// The grace period: how long a dead member keeps its position on the ring.
+    pub down_grace: Duration,
+    /// What the node persists.
+    pub keeps: Persistence,
+}
+
+/// One node of a cluster.
+#[derive(Debug)]
+pub struct Node {
+    config: NodeConfig,
+    gossip: Gossip,
+    actions: VecDeque<NodeAction>,
+    instances: Instances,
+    heartbeats: Heartbeats,
+    /// Dead ids whose slots were, or could be, recovered while a majority was seen. They do not
+    /// count toward a later majority, or a cluster whose nodes are replaced one by one would lose
+    /// it.
+    excluded_from_majority: BTreeSet<NodeId>,
+    majority: Majority,
+    warnings: Warnings,
+    /// When this node entered its cluster.
+    entered: Option<Moment>,
+    /// This node has bootstrapped a cluster of three or more, and does not know three members yet.
+    awaits_bootstrap_nodes: bool,
+    /// This node has been ready at least once since it started.
+    was_ready: bool,
+    /// Since when no member has been serving, though this node is in a cluster.
+    unserved_since: Option<Moment>,
+    members: Arc<Members>,
+    target: Arc<TargetPlacement>,
+    ring_members: RingMembers,
+    /// When the ring last changed, and when it first changed after it was last settled.
+    ring_changed_at: Moment,
+    unsettled_since: Moment,
+    last_tick: Moment,
+    needs_refresh: bool,
+    leaving: bool,
+    /// The process is to exit even if no other member can take its slots.
+    stopping: bool,
+    /// Since when this leaving node has held no slots.
+    empty_since: Option<Moment>,
+    stopped: bool,
+    observed: Observed,
+    reports: Reports,
+    roster_state: RosterState,
+    disk_health: DiskHealth,
+    links: Links,
+    replays: Replays,
+    failovers: Failovers,
+    replication_log: ReplicationLog,
+    /// Since when the leader of some slot that this node follows has been unreachable.
+    leaderless_since: Option<Moment>,
+}
+
+impl Node {
+    /// Creates a node that starts looking for its cluster.
+    pub fn new(config: NodeConfig, gossip: Gossip, now: Moment) -> Self {
+        let heartbeats = Heartbeats::new(gossip.me().id);
+        Self {
+            config,
+            gossip,
+            actions: VecDeque::new(),
+            instances: Instances::default(),
+            heartbeats,
+            excluded_from_majority: BTreeSet::new(),
+            majority: Majority::default(),
+            warnings: Warnings::new(now),
+            entered: None,
+            awaits_bootstrap_nodes: false,
+            was_ready: false,
+            unserved_since: None,
+            members: Arc::default(),
+            target: Arc::default(),
+            ring_members: RingMembers::default(),
+            ring_changed_at: now,
+            unsettled_since: now,
+            last_tick: now,
+            needs_refresh: true,
+            leaving: false,
+            stopping: false,
+            empty_since: None,
+            stopped: false,
+            observed: Observed::default(),
+            reports: Reports::default(),
+            roster_state: RosterState::default(),
+            disk_health: DiskHealth::default(),
+            links: Links::default(),
+            replays: Replays::default(),
+            failovers: Failovers::default(),
+            replication_log: ReplicationLog::default(),
+            leaderless_since: None,
+        }
+    }
+
+    /// Makes the node rejoin the cluster of the roster in its data directory, if there is one.
+    pub fn resume(&mut self, roster: &Roster, has_entries: bool, now: Moment) {
+        if roster.cluster.is_some() {
+            self.roster_state = RosterState::resume(roster.clone());
+            self.gossip.resume(roster.clone(), has_entries, now);
+            for listed in &roster.members {
+                self.instances.observe(&listed.name, listed.id, false);
+            }
+        }
+    }
+
+    /// Reports that the roster with this number is durable.
+    pub fn roster_written(&mut self, now: Moment, number: u64) {
+        self.needs_refresh |= self.roster_state.confirm(number);
+        self.drain_gossip(now);
+    }
+
+    /// This node's id.
+    pub fn me(&self) -> NodeId {
+        self.gossip.me().id
+    }
+
+    /// Whether this node sees a majority of the members that count toward one.
+    pub fn sees_majority(&self) -> bool {
+        self.members.majority
+    }
+
+    /// The leases between this node and its peers.
+    pub fn leases(&self) -> &PeerLeases {
+        self.heartbeats.leases()
+    }
+
+    /// How many other nodes currently grant this node a lease.
+    pub fn lease_grant_count(&self, now: Moment) -> usize {
+        self.heartbeats.leases().count_held(now)
+    }
+
+    /// The cluster, zero while there is none.
+    pub fn cluster(&self) -> ClusterId {
+        self.gossip.cluster()
+    }
+
+    /// All members, including this node, sorted by name.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.gossip.members()
+    }
+
+    /// The target placement: where slots should be.
+    pub fn target(&self) -> &Arc<TargetPlacement> {
+        &self.target
+    }
+
+    /// Whether this node was asked to leave.
+    pub fn leaving(&self) -> bool {
+        self.leaving
+    }
+
+    /// Gossip's counters.
+    pub fn gossip_stats(&self) -> piccolo_gossip::Stats {
+        self.gossip.stats()
+    }
+
+    /// Sets the resolved seed addresses.
+    pub fn set_seeds(&mut self, seeds: &[SocketAddr], now: Moment) {
+        self.gossip.set_seeds(seeds);
+        self.drain_gossip(now);
+    }
+
+    /// Handles a gossip datagram.
+    ///
+    /// # Errors
+    ///
+    /// Why it was dropped. Nothing has changed.
+    pub fn receive(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        datagram: &[u8],
+    ) -> Result<(), Reject> {
+        let result = self.gossip.receive(now, from, datagram);
+        self.drain_gossip(now);
+        result
+    }
+
+    /// Sets the cluster keys, which authenticate datagrams and links from now on.
+    pub fn set_keys(&mut self, keys: Keys) {
+        self.gossip.set_keys(Some(keys.clone()));
+        self.actions.push_back(NodeAction::Control(Control::Keys(keys)));
+    }
+
+    /// Permanently removes a dead member: it cannot come back, and nothing waits for it.
+    ///
+    /// # Errors
+    ///
+    /// Why the member was not removed. Nothing has changed.
+    pub fn remove(&mut self, now: Moment, name: &str) -> Result<(), RemoveError> {
+        self.gossip.remove(now, name)?;
+        self.majority.skip_hold_down();
+        self.needs_refresh = true;
+        self.drain_gossip(now);
+        Ok(())
+    }
+
+    /// Updates the node with the shards' current counts.
+    pub fn observe(&mut self, now: Moment, observed: Observed) {
+        self.observed = observed;
+        self.leaderless_since =
+            (observed.leaderless > 0).then(|| self.leaderless_since.unwrap_or(now));
+        self.roster_state.is_resuming &= observed.unrouted > 0;
+        self.observe_disk(now);
+        let inside = self.gossip.cluster().is_some() && !self.leaving;
+        if inside && self.gossip.me().said == State::Joining {
+            let knows_all = observed.unrouted == 0;
+            if knows_all || self.is_creator_lost(now) {
+                self.gossip.ready(now);
+                self.drain_gossip(now);
+            }
+        }
+        self.note_readiness();
+    }
+
+    /// Whether no member has served for a whole grace period, though a majority is present. Then
+    /// the cluster's creator died before it migrated any slot, and the others must start without
+    /// it.
+    fn is_creator_lost(&mut self, now: Moment) -> bool {
+        let serves = |m: &Member| m.state.is_live() && m.said != State::Joining;
+        if self.gossip.members().any(serves)
+            || !self.members.majority
+            || self.members.roll.calls != PollMode::Never
+        {
+            self.unserved_since = None;
+            return false;
+        }
+        let since = *self.unserved_since.get_or_insert(now);
+        now.since(since) >= self.config.down_grace
+    }
+
+    /// Runs the timers that are due.
+    pub fn advance(&mut self, now: Moment) {
+        self.warn_of_local_problems(now);
+        if now >= self.gossip.deadline() {
+            self.gossip.advance(now);
+        }
+        for Heartbeat { to, address, request } in self.heartbeats.due(now) {
+            let question = Some(self.heartbeat_request(request));
+            self.gossip.send_heartbeat(address, to, HeartbeatMessage { question, answer: None });
+        }
+        if now.since(self.last_tick) >= TICK {
+            self.last_tick = now;
+            self.needs_refresh = true;
+        }
+        self.drain_gossip(now);
+        if !self.stopped {
+            self.actions.extend(self.warnings.no_cluster(now, &self.gossip).map(NodeAction::Warn));
+        }
+        self.depart_if_done(now);
+    }
+
+    /// When [`Self::advance`] next has work.
+    pub fn deadline(&self) -> Moment {
+        self.gossip.deadline().min(self.last_tick + TICK).min(self.heartbeats.deadline())
+    }
+
+    /// Takes the oldest pending action.
+    pub fn next_action(&mut self) -> Option<NodeAction> {
+        self.actions.pop_front()
+    }
+
+    /// Drains gossip's actions, and then refreshes the shards' view if it may have changed.
+    fn drain_gossip(&mut self, now: Moment) {
+        while let Some(action) = self.gossip.next_action() {
+            match action {
+                GossipAction::Send { to, datagram } => {
+                    self.actions.push_back(NodeAction::Send { to, datagram });
+                }
+                GossipAction::Resolve => self.actions.push_back(NodeAction::Resolve),
+                GossipAction::Event(event) => self.handle_event(now, event),
+            }
+        }
+        if std::mem::take(&mut self.needs_refresh) {
+            self.refresh_view(now);
+        }
+    }
+
+    fn handle_event(&mut self, now: Moment, event: Event) {
+        match event {
+            Event::Entered { cluster, created } => {
+                let how =
+                    if created && !self.roster_state.is_resuming { "created" } else { "entered" };
+                self.entered = Some(now);
+                self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
+                let is_bootstrap =
+                    created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;
+                self.awaits_bootstrap_nodes = is_bootstrap && self.gossip.expect() >= 3;
+                let enter = Control::Enter { cluster, create: created };
+                let control = if is_bootstrap { Control::Found(cluster) } else { enter };
+                self.actions.push_back(NodeAction::Control(control));
+                self.needs_refresh = true;
+            }
+            Event::Changed { member, was } => {
+                self.instances.observe(&member.name, member.id, member.state.is_live());
+                if was != Some(member.state) {
+                    let how = match member.state {
+                        _ if member.has_stopped() => "is stopped".to_owned(),
+                        State::Left => "has left".to_owned(),
+                        state => format!("is {}", state.as_str()),
+                    };
+                    let text =
+                        format!("{} ({}, node {}) {how}", member.name, member.peer, member.id);
+                    let has_died = member.state == State::Dead && was.is_some_and(State::is_live);
+                    let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
+                    self.actions.push_back(level(text));
+                }
+                self.needs_refresh = true;
+            }
+            Event::Heartbeat { from, address, question } => {
+                if let Some(epoch) = self.heartbeats.receive_heartbeat(from, question.asks, now) {
+                    if let Some(report) = question.report {
+                        self.handle_report(from, report);
+                    }
+                    let answer = Some(HeartbeatReply { sent: question.sent, epoch });
+                    let question = self
+                        .heartbeats
+                        .piggyback_request(from, now)
+                        .map(|it| self.heartbeat_request(it));
+                    self.gossip.send_heartbeat(
+                        address,
+                        from,
+                        HeartbeatMessage { question, answer },
+                    );
+                }
+            }
+            Event::Supported { by, sent, epoch } => {
+                if self.heartbeats.receive_reply(by, sent, epoch, now) {
+                    let news = Control::Supported { by, epoch };
+                    self.actions.push_back(NodeAction::Control(news));
+                }
+            }
+            Event::Replaying { former } => self.handle_replay_announcement(now, former),
+            Event::CreateRefused { by } => {
+                self.actions.push_back(NodeAction::Stop(Stop::CreateRefused { by }));
+            }
+            Event::Full { by, members_max } => self.warnings.note_full(by, members_max),
+            Event::Disputed { cluster, by } => {
+                let member = self.gossip.members().find(|member| member.peer == by);
+                let name = member.map(|member| member.name.clone());
+                self.warn_of_cluster_conflict(now, || {
+                    advice::cluster_conflict(cluster, by, name.as_deref())
+                });
+            }
+            Event::ForeignSeed { cluster, by } => {
+                let keeps = self.config.keeps;
+                self.warnings.note_foreign_seed(now, by);
+                self.warn_of_cluster_conflict(now, || advice::foreign_seed(cluster, by, keeps));
+            }
+            Event::Fatal(fatal) => self.actions.push_back(NodeAction::Stop(Stop::Fatal(fatal))),
+        }
+    }
+
+    fn warn_of_cluster_conflict(&mut self, now: Moment, what: impl FnOnce() -> String) {
+        if self.warnings.cluster_conflict_is_due(now) {
+            self.actions.push_back(NodeAction::Warn(what()));
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The texts of warnings that tell the operator how to fix membership problems.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use piccolo_gossip::Gossip;
+use piccolo_schema::ids::ClusterId;
+use piccolo_text::plural::{count_phrase, names_phrase};
+
+use super::roster::Persistence;
+
+/// Maximum number of names or addresses in one line.
+const NAMED_MAX: usize = 8;
+
+/// Advises `--create` only if no node has `--expect`: next to a bootstrap it would create a second
+/// cluster.
+const WITHOUT_EXPECT: &str = "without --expect, or with a --host that is not in --join, this node \
+    waits until a member answers: check the addresses, or, if there is no cluster and no node has \
+    --expect, give each node --expect N, or one node --create";
+
+/// No cluster was found for a while.
+pub(super) fn no_cluster(gossip: &Gossip) -> String {
+    let found: Vec<&str> = gossip.bootstrap_nodes().collect();
+    no_cluster_text(gossip.seeds(), usize::from(gossip.expect()), &found)
+}
+
+/// `expect` is the number of nodes needed to bootstrap, or zero; `found` are the others found.
+fn no_cluster_text(seeds: &[SocketAddr], expect: usize, found: &[&str]) -> String {
+    let seeds: Vec<_> = seeds.iter().map(SocketAddr::to_string).collect();
+    let asked = if seeds.is_empty() {
+        "--join gives no address but this node's own, or none that could be resolved".to_owned()
+    } else {
+        format!("no cluster member answers at {} (--join)", listed(&seeds))
+    };
+    let bootstrap = match (expect, found) {
+        (0, _) => WITHOUT_EXPECT.to_owned(),
+        (_, []) => format!("--expect needs {expect} nodes, and this node has found no other"),
+        _ => format!(
+            "--expect needs {expect} nodes, and {} have found each other: this node and {}",
+            found.len() + 1,
+            listed(found)
+        ),
+    };
+    format!(
+        "no cluster found yet: {asked}; {bootstrap} (check that the nodes are running, that these \
+         are their --peer addresses, that UDP gets through, and that all have the same \
+         --cluster-key)"
+    )
+}
+
+fn listed<T: AsRef<str>>(names: &[T]) -> String {
+    let mut named: Vec<&str> = names.iter().take(NAMED_MAX).map(AsRef::as_ref).collect();
+    let more = format!("{} more", names.len() - named.len());
+    if names.len() > NAMED_MAX {
+        named.push(&more);
+    }
+    named.join(", ")
+}
+
+/// This node exits, and no other member remains. It holds `held` slots, and the only replica of
+/// `sole` of them.
+pub(super) fn last_member(sole: usize, held: usize) -> Option<String> {
+    let slots = count_phrase(held, "slot", "slots");
+    let with = if sole < held { "once all nodes with replicas are gone" } else { "with it" };
+    (held > 0).then(|| {
+        format!("no other member remains to take this node's {slots}: the keys are lost {with}")
+    })
+}
+
+/// Leaderless slots cannot recover without these members.
+pub(super) fn awaited_members(names: &[String]) -> String {
+    format!(
+        "{} missing, and may hold later writes or still be serving elsewhere: start each missing \
+         node, or remove it with `piccolo recover`",
+        names_phrase(names, "is", "are")
+    )
+}
+
+/// This node was to leave permanently, but still holds `held` slots.
+pub(super) fn stays_expected(held: usize) -> String {
+    format!(
+        "{} not known to be on another disk, so this node stays a member: start it again, and \
+         repeat `piccolo leave`",
+        count_phrase(held, "slot is", "slots are")
+    )
+}
+
+/// The cluster has reached its member limit.
+pub(super) fn full(by: SocketAddr, members_max: u32) -> String {
+    format!(
+        "the cluster at {by} is at its limit of {members_max} members: remove dead members with \
+         `piccolo remove NAME`; this node keeps retrying"
+    )
+}
+
+/// Two clusters list the same node. `name` is set if the node at `by` is one of our members.
+pub(super) fn cluster_conflict(cluster: ClusterId, by: SocketAddr, name: Option<&str>) -> String {
+    match name {
+        Some(name) => format!(
+            "{name} at {by}, a member here, runs in another cluster, {cluster:?}: if it belongs \
+             here, restart it with --join and a member of this cluster; if not, remove it here \
+             with `piccolo remove {name}`"
+        ),
+        None => format!(
+            "{cluster:?} (at {by}) and this node's cluster list the same node: find it with \
+             `piccolo members` on both sides, and restart it with --join and a member of the \
+             cluster that it belongs to"
+        ),
+    }
+}
+
+/// This node was paused for `late`.
+pub(super) fn process_paused(late: Duration) -> String {
+    format!(
+        "this node was paused for {:.1} s: the process was stopped, or the machine is overloaded; \
+         other nodes may have led its slots meanwhile",
+        late.as_secs_f64()
+    )
+}
+
+/// No member has replied since this node joined the cluster.
+pub(super) fn no_replies(peer: SocketAddr) -> String {
+    format!(
+        "no member answers this node, which advertises {peer} (--advertise-peer): check that the \
+         other nodes can reach that address over TCP and UDP"
+    )
+}
+
+/// A seed is in another cluster.
+pub(super) fn foreign_seed(cluster: ClusterId, by: SocketAddr, keeps: Persistence) -> String {
+    let own = if keeps == Persistence::Nothing {
+        ""
+    } else {
+        " on an empty directory. This node's directory ties it to this cluster: never empty the \
+         directory that has your keys"
+    };
+    format!(
+        "--join names {by}, which is in {cluster:?}, not in this node's cluster: if it belongs \
+         there, remove it from --join; if it belongs here, restart it{own}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_no_cluster_warning_names_seeds_and_bootstrap_nodes() {
+        let seeds: Vec<SocketAddr> = (1..=10).map(|port| ([10, 0, 0, 1], port).into()).collect();
+        let none = no_cluster_text(&[], 0, &[]);
+        assert!(none.contains("but this node's own") && none.contains("waits until"), "{none}");
+        assert!(
+            none.contains("no node has --expect, give each node --expect N, or one node --create"),
+            "{none}"
+        );
+        let two = no_cluster_text(&seeds[..2], 3, &[]);
+        assert!(two.contains("at 10.0.0.1:1, 10.0.0.1:2 (--join); --expect needs 3"), "{two}");
+        assert!(!two.contains("--create"), "it would make a second one: {two}");
+        let many = no_cluster_text(&seeds, 4, &["b", "c"]);
+        assert!(many.contains("10.0.0.1:8, 2 more (--join)"), "{many}");
+        assert!(many.contains("and 3 have found each other: this node and b, c (check"), "{many}");
+    }
+
+    #[test]
+    fn the_last_member_warns_of_the_data_loss() {
+        assert_eq!(last_member(0, 0), None);
+        let alone = last_member(16384, 16384).unwrap();
+        assert!(alone.ends_with(" 16384 slots: the keys are lost with it"), "{alone}");
+        let together = last_member(243, 16384).unwrap();
+        assert!(together.contains("16384 slots: the keys are lost once all nodes"), "{together}");
+    }
+
+    /// An operator who follows the advice must not stop a healthy cluster for one misconfigured
+    /// node.
+    #[test]
+    fn a_member_that_runs_elsewhere_is_named() {
+        let (cluster, by) = (ClusterId(7 << 96), SocketAddr::from(([10, 0, 0, 1], 7380)));
+        let warning = cluster_conflict(cluster, by, Some("f"));
+        assert!(
+            warning.starts_with("f at 10.0.0.1:7380, a member here, runs in another"),
+            "{warning}"
+        );
+        assert!(warning.ends_with("`piccolo remove f`"), "{warning}");
+        assert!(cluster_conflict(cluster, by, None).contains("list the same node: find it"));
+    }
+}

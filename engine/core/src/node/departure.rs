@@ -1,0 +1,162 @@
+//! Graceful leave and shutdown: the node migrates its slots away, lingers to redirect clients, and
+//! exits.
+
+use std::time::Duration;
+
+use piccolo_gossip::{Member, State};
+use piccolo_schema::time::Moment;
+use piccolo_text::plural::{count_phrase, join_names};
+use serde::{Deserialize, Serialize};
+
+use super::{Node, NodeAction, Observed, Persistence, Stop, advice};
+
+/// How long a node without slots keeps redirecting clients. Redis Cluster clients learn of a
+/// migration only from a `MOVED`, and most then reload the whole slot map. This leaves time for the
+/// slowest client to send one request.
+const LINGER_FOR_CLIENTS: Duration = Duration::from_secs(2);
+
+/// How long a node without slots stays if no client needs a redirect: time for the requester of the
+/// leave to see that the node is empty.
+const LINGER_MIN: Duration = Duration::from_millis(500);
+
+/// Why a leave makes no progress.
+const NO_OTHER_MEMBER: &str = "no other member is alive to take the slots: start one";
+
+/// The progress of a leave or a shutdown.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Departure {
+    /// Slots that the node still holds, or that no other disk is known to have.
+    pub slots_left: u32,
+    /// Slots of which the node holds the only replica.
+    pub slots_without_other_replica: u32,
+    /// Whether the node remains a member, so that the cluster expects it to restart.
+    pub stays_member: bool,
+    /// Whether the other fields are final: the process is about to exit.
+    pub finished: bool,
+    /// What an operator has to fix before the slots can move.
+    pub blocked_because: Option<String>,
+}
+
+impl Node {
+    /// Starts handing this node's slots over, and stops when that is done. `returns` means that it
+    /// will restart soon: it keeps its position on the ring for the grace period, and only slots
+    /// without another replica are copied elsewhere. Otherwise the node serves until other members
+    /// hold all its slots, however long that takes.
+    pub fn leave(&mut self, now: Moment, returns: bool) {
+        self.stopping |= returns;
+        self.gossip.leave(now, returns);
+        if !std::mem::replace(&mut self.leaving, true) {
+            self.needs_refresh = true;
+            self.drain_gossip(now);
+            // A node in no cluster, or alone in one, has nowhere to migrate slots to.
+            if !self.gossip.cluster().is_some() || (self.stopping && self.is_last_member()) {
+                self.depart_alone(now);
+            }
+        }
+    }
+
+    /// The progress, once the node was asked to leave or stop.
+    pub fn departure(&self) -> Option<Departure> {
+        let Observed { replicas, shelved, sole, .. } = self.observed;
+        self.leaving.then(|| Departure {
+            slots_left: (replicas + shelved) as u32,
+            slots_without_other_replica: sole as u32,
+            stays_member: self.gossip.me().returns,
+            finished: self.stopped,
+            blocked_because: self.leave_blocked_because(),
+        })
+    }
+
+    fn leave_blocked_because(&self) -> Option<String> {
+        if self.stopped || self.observed.replicas + self.observed.shelved == 0 {
+            return None;
+        }
+        let unlinked = self.unlinked_names();
+        if unlinked.is_empty() {
+            self.is_last_member().then(|| NO_OTHER_MEMBER.to_owned())
+        } else {
+            Some(format!("the link to {} is down: see `piccolo status`", join_names(&unlinked)))
+        }
+    }
+
+    /// Stops migrating slots away because the shutdown has timed out. Still sends the leave
+    /// message, so that the other members need not detect a failure.
+    pub fn abandon(&mut self, now: Moment) {
+        if self.is_last_member() {
+            return self.depart_alone(now);
+        }
+        let slots = self.observed.sole as usize;
+        let left = count_phrase(slots, "slot has", "slots have");
+        let warning = format!("{left} no other replica: the keys are lost with this node");
+        self.depart_with(now, (slots > 0).then_some(warning));
+    }
+
+    /// Departs if the node is leaving and has nothing left to wait for.
+    pub(super) fn depart_if_done(&mut self, now: Moment) {
+        if !self.leaving {
+            return;
+        }
+        if self.is_drained_and_lingered(now) {
+            self.depart(now);
+        } else if self.stopping && self.is_last_member() {
+            self.depart_alone(now);
+        } else if let Some(reason) = self.leave_blocked_because()
+            && self.warnings.blocked_leave_is_due(now)
+        {
+            let text = format!("this node cannot leave yet, and keeps serving: {reason}");
+            self.actions.push_back(NodeAction::Warn(text));
+        }
+    }
+
+    /// Whether no other member can take slots, now or soon.
+    fn is_last_member(&self) -> bool {
+        let me = self.gossip.me().id;
+        let is_joining = |m: &Member| m.id != me && m.state.is_live() && m.said == State::Joining;
+        // Joining members take no slots while they wait for a recovery poll.
+        let waits = self.roster_state.is_resuming && self.observed.replicas == 0;
+        self.ring_members.is_empty() && (waits || !self.gossip.members().any(is_joining))
+    }
+
+    /// Whether all slots have migrated away, and clients have had time to be redirected.
+    fn is_drained_and_lingered(&mut self, now: Moment) -> bool {
+        let unsaved = if self.gossip.me().returns { 0 } else { self.observed.shelved };
+        if !self.target.settled || self.observed.replicas + unsaved > 0 {
+            self.empty_since = None;
+            return false;
+        }
+        let since = *self.empty_since.get_or_insert(now);
+        let long_enough = if self.observed.visitors == 0 { LINGER_MIN } else { LINGER_FOR_CLIENTS };
+        now.since(since) >= long_enough
+    }
+
+    /// Departs because no member is there to take the remaining slots.
+    fn depart_alone(&mut self, now: Moment) {
+        let Observed { replicas: held, sole, .. } = self.observed;
+        let warning = advice::last_member(sole as usize, held as usize);
+        self.depart_with(now, warning);
+    }
+
+    /// Departs while still holding slots, and logs `warning` if their data is lost. With data on
+    /// disk, the node stays a member instead.
+    fn depart_with(&mut self, now: Moment, warning: Option<String>) {
+        if self.stopped {
+            return;
+        }
+        let held = (self.observed.replicas + self.observed.shelved) as usize;
+        if self.config.keeps != Persistence::Keys {
+            self.actions.extend(warning.map(NodeAction::Warn));
+        } else if held > 0 && !self.gossip.me().returns {
+            self.gossip.stay_expected(now);
+            self.actions.push_back(NodeAction::Warn(advice::stays_expected(held)));
+        }
+        self.depart(now);
+    }
+
+    fn depart(&mut self, now: Moment) {
+        if !std::mem::replace(&mut self.stopped, true) {
+            self.gossip.finish_leave(now);
+            self.drain_gossip(now);
+            self.actions.push_back(NodeAction::Stop(Stop::Left));
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Log lines about slots that got a new leader because the previous one failed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_gossip::State;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+use piccolo_text::plural::count_phrase;
+
+use super::{Node, NodeAction};
+
+/// Time without a further election after which a failover is logged. A leader that is still
+/// reachable this long after a change has transferred the slot.
+const LOG_AFTER: Duration = Duration::from_secs(1);
+
+/// Recent leader changes, by the previous leader.
+pub(super) type Failovers = BTreeMap<NodeId, LeaderChanges>;
+
+/// Slots that one node has stopped leading.
+#[derive(Debug, Default)]
+pub(super) struct LeaderChanges {
+    slots: usize,
+    /// How many of those slots this node leads now.
+    taken: usize,
+    has_failed: bool,
+    due: Moment,
+}
+
+impl Node {
+    /// Records that the leader of a slot has changed.
+    pub fn observe_leader(&mut self, now: Moment, before: NodeId, after: NodeId) {
+        let me = self.me();
+        // A node that has just joined learns stale routes first, and holds no lease yet.
+        let is_new = self.entered.is_none_or(|entered| now.since(entered) < LOG_AFTER);
+        if before.is_some() && before != after && before != me && !is_new {
+            let changes = self.failovers.entry(before).or_default();
+            if changes.slots == 0 || changes.has_failed {
+                changes.due = now + LOG_AFTER;
+            }
+            changes.slots += 1;
+            changes.taken += usize::from(after == me);
+        }
+    }
+
+    pub(super) fn log_failovers(&mut self, now: Moment) {
+        for (node, mut changes) in std::mem::take(&mut self.failovers) {
+            let member = self.members().find(|member| member.id == node);
+            // It has transferred its slots, and a quick restart would make its id look lost.
+            if !changes.has_failed && member.is_some_and(|member| member.said == State::Left) {
+                continue;
+            }
+            // Leases expire in both directions, whatever has failed.
+            let grants_lease = self.leases().get(node).is_some_and(|lease| lease.is_held(now));
+            changes.has_failed |= !grants_lease;
+            if now < changes.due {
+                self.failovers.insert(node, changes);
+            } else if changes.has_failed {
+                let name = member.map_or_else(|| format!("node {node}"), |of| of.name.clone());
+                let slots = count_phrase(changes.slots, "slot", "slots");
+                self.actions.push_back(NodeAction::Say(format!(
+                    "failover: {slots} of {name} got a new leader, {} of them on this node",
+                    changes.taken
+                )));
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Readiness: whether the node can take its share of requests, and if not, why.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use piccolo_gossip::{Member, State};
+use piccolo_schema::time::Moment;
+use piccolo_text::plural::{count_phrase, join_names, names_phrase};
+
+use super::{Node, NodeAction, Observed, TICK, advice};
+use crate::shard::PollMode;
+
+/// A pause of this length is logged. It is about what may remain of a lease just before its
+/// renewal, so other nodes may have led this node's slots in the meantime.
+const PAUSE_WARNING_AFTER: Duration = Duration::from_millis(500);
+
+/// Why missing slots may never arrive.
+const PAUSED: &str = ", and rebalancing is paused: `piccolo moves resume`";
+
+/// Time in a cluster without a reply from any member, after which a warning is logged.
+const NO_REPLIES_WARNING_AFTER: Duration = Duration::from_secs(10);
+
+/// How long a leader may be unreachable before the node is not ready. An ordinary failover must not
+/// take all nodes out of a load balancer at once.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// Why the node is not ready for its share of requests, if it is not.
+    pub fn not_ready_because(&self) -> Option<String> {
+        let Observed { unrouted, missing, stranded, .. } = self.observed;
+        if !self.gossip.cluster().is_some() {
+            Some("no cluster found yet".into())
+        } else if self.leaving {
+            Some("leaving".into())
+        } else if self.links.is_stalled {
+            Some("a shard has not run for seconds: see `SLOWLOG GET` and the load".into())
+        } else if let Some(awaited_members) = self.awaited_members() {
+            Some(awaited_members)
+        } else if unrouted > 0 {
+            Some(format!(
+                "{} without a known leader",
+                count_phrase(unrouted as usize, "slot", "slots")
+            ))
+        } else if self.gossip.me().said != State::Alive {
+            Some("joining".into())
+        } else if !self.members.majority && self.majority.is_seen() {
+            Some("a majority of the members is back, but must last 10 s".into())
+        } else if !self.members.majority {
+            Some("this node sees no majority of the members: see `piccolo members`".into())
+        } else if stranded > 0 && self.members.roll.calls != PollMode::Never {
+            // All members are live, or one would be awaited: the recovery poll is about to end.
+            let slots = count_phrase(stranded as usize, "slot waits", "slots wait");
+            Some(format!("{slots} until every member has reported its replicas"))
+        } else if stranded > 0 {
+            let slots = count_phrase(stranded as usize, "slot has", "slots have");
+            Some(format!("{slots} lost the majority of replicas: `piccolo status` says what to do"))
+        } else if !self.target.settled && !self.was_ready {
+            // A node that was ready stays ready during membership changes, unless it lacks slots.
+            Some("the membership has just changed".into())
+        } else if missing > 0 {
+            let missing = count_phrase(
+                missing as usize,
+                "slot has yet to migrate here",
+                "slots have yet to migrate here",
+            );
+            let paused = if self.is_rebalancing_paused() { PAUSED } else { "" };
+            Some(missing + paused)
+        } else {
+            self.stale_replicas().or_else(|| self.missing_initial_replicas())
+        }
+    }
+
+    /// A voting follower cannot tell that it has missed changes; its leaders report that.
+    fn stale_replicas(&self) -> Option<String> {
+        let leads_ahead = |member: &&Member| {
+            let report = self.reports.of(member.id);
+            report.is_some_and(|report| report.behind.contains(self.me()))
+                && self.has_recent_reply(member.id)
+        };
+        let leaders: Vec<String> =
+            self.members().filter(leads_ahead).map(|member| member.name.clone()).collect();
+        if !leaders.is_empty() {
+            return Some(format!("replicas here are still behind {}", join_names(&leaders)));
+        }
+        self.leaderless_since.filter(|since| self.last_tick.since(*since) >= LEADERLESS_MAX).map(
+            |_| {
+                let slots = count_phrase(self.observed.leaderless as usize, "slot", "slots");
+                format!("this node reaches no leader of {slots}: see `piccolo status`")
+            },
+        )
+    }
+
+    /// The bootstrap node that creates all slots lacks none, but until they have a second replica,
+    /// keys written now would be lost with it.
+    fn missing_initial_replicas(&self) -> Option<String> {
+        let is_bootstrapping = !self.was_ready && self.gossip.expect() > 1;
+        let can_replicate = self.target.placement.replicas() > 1 && !self.members.peers.is_empty();
+        (is_bootstrapping && can_replicate && self.observed.sole > 0).then(|| {
+            let slots = count_phrase(self.observed.sole as usize, "slot has", "slots have");
+            format!("{slots} no second replica yet")
+        })
+    }
+
+    /// Describes the members that a recovery poll waits for, if slots are blocked on one.
+    fn awaited_members(&self) -> Option<String> {
+        let Observed { unrouted, stranded, .. } = self.observed;
+        if self.members.roll.calls == PollMode::Never || unrouted + stranded == 0 {
+            return None;
+        }
+        let names = |is_replaying: bool| -> Vec<String> {
+            let such =
+                self.absent_members().filter(|member| self.is_replaying(member) == is_replaying);
+            such.map(|member| member.name.clone()).collect()
+        };
+        match (names(false), names(true)) {
+            (missing, _) if !missing.is_empty() => Some(advice::awaited_members(&missing)),
+            (_, replaying) => (!replaying.is_empty()).then(|| {
+                names_phrase(&replaying, "replays its WAL: wait", "replay their WALs: wait")
+            }),
+        }
+    }
+
+    /// Members that may hold entries and are not live.
+    pub(super) fn absent_members(&self) -> impl Iterator<Item = &Member> {
+        self.members().filter(|member| member.may_hold_data() && !member.state.is_live())
+    }
+
+    /// Whether a member has stopped with data on its disk, and is not back though its grace period
+    /// is over or slots wait for it. To an operator that is the same as dead.
+    pub fn is_overdue(&self, member: &Member) -> bool {
+        member.has_stopped()
+            && member.may_hold_data()
+            && (self.is_past_grace(member) || self.awaited_members().is_some())
+    }
+
+    /// Whether a member has stopped without a disk and its grace period is over, so that nothing
+    /// waits for it.
+    pub fn has_grace_expired_without_data(&self, member: &Member) -> bool {
+        member.has_stopped() && !member.may_hold_data() && self.is_past_grace(member)
+    }
+
+    fn is_past_grace(&self, member: &Member) -> bool {
+        self.last_tick.since(member.since) >= self.config.down_grace
+    }
+
+    /// If this node is one of several bootstrap nodes: how many are expected, and the others that
+    /// it has found while there is no cluster.
+    pub fn bootstrap_nodes(&self) -> Option<(u16, Vec<String>)> {
+        let expected = self.gossip.expect();
+        (expected > 1)
+            .then(|| (expected, self.gossip.bootstrap_nodes().map(str::to_owned).collect()))
+    }
+
+    /// A `--join` address that is in another cluster, and has not joined this one since.
+    pub fn foreign_seed(&self) -> Option<SocketAddr> {
+        let seed = self.warnings.foreign_seed(self.last_tick)?;
+        self.gossip.silent_seeds().contains(&seed).then_some(seed)
+    }
+
+    /// See [`piccolo_gossip::Gossip::seeks_former_members`].
+    pub fn seeks_former_members(&self) -> bool {
+        self.gossip.seeks_former_members()
+    }
+
+    /// Logs when the node is ready for the first time.
+    pub(super) fn note_readiness(&mut self) {
+        if !self.was_ready && self.not_ready_because().is_none() {
+            self.was_ready = true;
+            let Member { name, client, .. } = self.gossip.me();
+            self.actions
+                .push_back(NodeAction::Say(format!("{name} is ready for clients at {client}")));
+        }
+    }
+
+    /// Warns of what only this node can know: that it was paused, or that it is waiting for members
+    /// that do not reply.
+    pub(super) fn warn_of_local_problems(&mut self, now: Moment) {
+        if !self.gossip.cluster().is_some() || self.stopped {
+            return;
+        }
+        let late = now.since(self.last_tick + TICK);
+        if late >= PAUSE_WARNING_AFTER {
+            self.actions.push_back(NodeAction::Warn(advice::process_paused(late)));
+        }
+        if self.entered.is_none_or(|entered| now.since(entered) < NO_REPLIES_WARNING_AFTER) {
+            return;
+        }
+        let me = self.gossip.me();
+        let has_no_replies = me.said == State::Joining && self.lease_grant_count(now) == 0;
+        let is_missing = self.absent_members().any(|member| !self.is_replaying(member));
+        let is_waiting = !is_missing && self.absent_members().next().is_some();
+        if let Some(warning) =
+            self.awaited_members().or_else(|| has_no_replies.then(|| advice::no_replies(me.peer)))
+            && !is_waiting
+            && self.warnings.no_replies_is_due(now)
+        {
+            self.actions.push_back(NodeAction::Warn(warning));
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! The shards' view of the membership and the target placement, recomputed whenever either may have
+//! changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use piccolo_gossip::{Member, Report, State};
+use piccolo_ring::group::placeholder_for;
+use piccolo_schema::features::COLLECTIONS;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+use piccolo_text::plural::count_phrase;
+
+use super::roster::has_kept_wal;
+use super::{Node, NodeAction, Persistence, SETTLE_TIME, SETTLE_TIME_MAX};
+use crate::lease::{LEASE, PeerLeases};
+use crate::shard::{
+    Control, Members, NodeView, PeerView, PollMode, RELIEVED_PERCENT, TargetPlacement,
+};
+
+/// A full node with less memory than this one counts as full until it is down to this percentage of
+/// its limit. Our own limit does not throttle the leaders here, so they would overfill that node
+/// before its next report.
+const SMALLER_RELIEVED_PERCENT: u64 = 75;
+
+impl Node {
+    /// Whether a member has been dead for longer than the grace period.
+    pub(super) fn is_dead_past_grace(&self, member: &Member, now: Moment) -> bool {
+        member.state == State::Dead && now.since(member.since) >= self.config.down_grace
+    }
+
+    /// Recomputes the member view and the target placement, and sends the shards what has changed.
+    pub(super) fn refresh_view(&mut self, now: Moment) {
+        if !self.gossip.cluster().is_some() {
+            return;
+        }
+        self.instances
+            .forget(self.gossip.members().map(|member| (member.name.as_str(), member.id)));
+        if self.config.keeps != Persistence::Nothing
+            && let Some((number, roster)) = self.roster_state.update(self.gossip.roster())
+        {
+            self.actions.push_back(NodeAction::Write(number, roster));
+        }
+        self.awaits_bootstrap_nodes &= self.gossip.members().count() < 3
+            && self.gossip.members().all(|member| member.state != State::Left);
+        let mut members = self.member_view(now);
+        self.heartbeats.set_peers(
+            members.peers.iter().map(|peer| (peer.id, peer.address)),
+            |node| {
+                let known = self.gossip.members().find(|member| member.id == node);
+                // A member that has left still serves its last clients under its leases.
+                known.is_none_or(|member| {
+                    member.state == State::Left && now.since(member.since) >= LEASE
+                })
+            },
+        );
+        self.reports.retain(|node| members.peers.iter().any(|peer| peer.id == node));
+        members.bonds = self.heartbeats.leases().clone();
+        self.exclude_dead_from_majority(&members, now);
+        self.gossip.set_reachable_until(self.reachable_until());
+        if members != *self.members {
+            self.members = Arc::new(members);
+            self.actions.push_back(NodeAction::Control(Control::Members(self.members.clone())));
+        }
+        self.refresh_target_placement(now);
+    }
+
+    /// Sends the shards the target placement if it has changed or has become settled.
+    fn refresh_target_placement(&mut self, now: Moment) {
+        let ring_members = self.compute_ring_members(now);
+        let (mut settled, mut has_changed) =
+            (self.target.settled, ring_members != self.ring_members);
+        if !ring_members.has_same_layout(&self.ring_members) {
+            if settled {
+                self.unsettled_since = now;
+            }
+            self.ring_changed_at = now;
+            settled = false;
+        } else if !settled {
+            settled = now.since(self.ring_changed_at) >= SETTLE_TIME
+                || now.since(self.unsettled_since) >= SETTLE_TIME_MAX;
+            has_changed |= settled;
+        }
+        if has_changed {
+            let placement = ring_members.placement();
+            self.ring_members = ring_members;
+            self.target = Arc::new(TargetPlacement { placement, settled, leaving: self.leaving });
+            self.actions.push_back(NodeAction::Control(Control::Wish(self.target.clone())));
+        }
+    }
+
+    /// Whether a member counts toward the majority.
+    fn counts_toward_majority(&self, member: &Member) -> bool {
+        member.state != State::Left && !self.excluded_from_majority.contains(&member.id)
+    }
+
+    /// For each other member that counts, until when it is known to be reachable.
+    fn reachable_until(&self) -> Vec<Moment> {
+        let me = self.gossip.me().id;
+        let others = self
+            .gossip
+            .members()
+            .filter(|member| member.id != me && self.counts_toward_majority(member));
+        let answered = others.map(|member| self.heartbeats.answered_at(member.id));
+        answered.map(|sent| sent.map_or(Moment(0), |sent| sent + LEASE)).collect()
+    }
+
+    /// Excludes long-dead members from the majority, and warns if the live ones are a minority.
+    fn exclude_dead_from_majority(&mut self, members: &Members, now: Moment) {
+        let mut absent = 0;
+        if !self.excluded_from_majority.is_empty() {
+            let known: BTreeSet<_> = self.gossip.members().map(|member| member.id).collect();
+            self.excluded_from_majority.retain(|id| known.contains(id));
+        }
+        for member in self.gossip.members() {
+            if member.state.is_live() {
+                self.excluded_from_majority.remove(&member.id);
+                continue;
+            }
+            // A member that died before this node joined has been dead about as long as the others
+            // think. Wait until the whole table has arrived: a part may look like a majority.
+            let died_before_join = !self.instances.was_live(member.id) && self.target.settled;
+            let is_dead_past_grace = self.is_dead_past_grace(member, now);
+            absent += usize::from(member.state == State::Dead);
+            if members.majority
+                && (is_dead_past_grace || died_before_join)
+                && member.state == State::Dead
+            {
+                self.excluded_from_majority.insert(member.id);
+            }
+        }
+        if self
+            .warnings
+            .minority_is_due(!members.majority && absent > 0 && !self.roster_state.is_resuming)
+        {
+            self.actions.push_back(NodeAction::Warn(minority_warning(absent)));
+        }
+    }
+
+    fn member_view(&mut self, now: Moment) -> Members {
+        let me = self.gossip.me().id;
+        let mut over: BTreeSet<_> = self.instances.superseded().collect();
+        let mut gone = BTreeSet::new();
+        let (mut nodes, mut peers, mut live, mut all) = (Vec::new(), Vec::new(), 0, 0);
+        let mut lowest_is_live = None;
+        for member in self.gossip.members() {
+            let left = member.state == State::Left;
+            if left {
+                over.insert(member.id);
+            } else if self.is_dead_past_grace(member, now) {
+                gone.insert(member.id);
+            } else if member.id != me
+                && (self.config.keeps != Persistence::Keys
+                    || self.roster_state.is_durable(&member.name))
+            {
+                peers.push(PeerView { id: member.id, address: member.peer });
+            }
+            if !left {
+                nodes.push(node_view(member));
+            }
+            if self.counts_toward_majority(member) {
+                all += 1;
+                live += usize::from(member.state.is_live());
+                lowest_is_live.get_or_insert(member.state.is_live());
+            }
+        }
+        let seen = 2 * live > all || (2 * live == all && lowest_is_live == Some(true));
+        let roll = self.roster_state.recovery_poll_members(&self.gossip, &self.instances);
+        if roll.calls != PollMode::Never && self.absent_members().next().is_none() {
+            // No member is absent, so there can be no other side of a partition.
+            self.majority.skip_hold_down();
+        }
+        let majority = self.majority.observe(now, seen);
+        gone.extend(&over);
+        // Ignore the reports of dead members: they are stale when those come back.
+        let is_live = |id| nodes.iter().any(|node| node.id == id && node.state.is_live());
+        let others = || self.reports().filter(|(node, _)| *node != me && is_live(*node));
+        let own_max =
+            self.reports().find(|(node, _)| *node == me).map_or(0, |(_, own)| own.memory_max);
+        let full = others().filter_map(|(node, report)| {
+            let was_full = self.members.full.contains_key(&node);
+            percent_if_full(report, was_full, own_max).map(|percent| (node, percent))
+        });
+        let full = full.collect();
+        let least_room = others().filter_map(|(_, report)| memory_limit(report)).min();
+        let (features, bonds) = (self.gossip.features(), PeerLeases::default());
+        let is_old =
+            |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
+        let old = self.gossip.members().filter(is_old).map(|member| member.id).collect();
+        Members {
+            unlinked: self.unlinked(&peers),
+            nodes,
+            peers,
+            gone,
+            over,
+            full,
+            least_room,
+            majority,
+            features,
+            old,
+            bonds,
+            roll,
+            has_three: self.has_three_members(now),
+            successors: self.successors(),
+        }
+    }
+
+    /// The successor for each placeholder. A node that has its WAL succeeds only the process that
+    /// used the directory last: a process in between may have used the vote, and crashed before its
+    /// replicas were durable.
+    fn successors(&self) -> BTreeMap<NodeId, NodeId> {
+        let has_wal = |id| self.gossip.members().any(|it| it.id == id && has_kept_wal(it));
+        let successions = self.instances.successions();
+        let direct = successions.filter(|(id, next)| next.follows(*id) || !has_wal(*next));
+        direct.map(|(id, next)| (placeholder_for(id), next)).collect()
+    }
+}
+
+/// The percentage of its memory limit that a node uses, if it is full. A full node stays full until
+/// it is below a lower threshold, since other nodes evict for it in steps.
+fn percent_if_full(report: &Report, was_full: bool, own_max: u64) -> Option<u32> {
+    let &Report { memory, memory_max, .. } = report;
+    let percent = (u128::from(memory) * 100).div_ceil(u128::from(memory_max).max(1));
+    let is_smaller = own_max == 0 || memory_max < own_max;
+    let relieved = if is_smaller { SMALLER_RELIEVED_PERCENT } else { RELIEVED_PERCENT };
+    let full = report.is_full() || was_full && percent > u128::from(relieved);
+    (memory_max > 0 && full).then(|| u32::try_from(percent).unwrap_or(u32::MAX))
+}
+
+/// A node's memory limit in bytes, if it has one.
+fn memory_limit(report: &Report) -> Option<u64> {
+    (report.memory_max > 0).then_some(report.memory_max)
+}
+
+/// The warning that so many members are gone that the rest are not a majority.
+fn minority_warning(absent: usize) -> String {
+    let gone = count_phrase(absent, "member is gone", "members are gone");
+    let what_to_do = if absent == 1 {
+        "restart it under the same name; only if it is permanently gone, not just partitioned, \
+         remove it"
+    } else {
+        "restart them under the same names; only if they are permanently gone, not just \
+         partitioned, remove them"
+    };
+    format!(
+        "{gone}, and the rest are not a majority, so slots without a majority of their replicas \
+         are unavailable: {what_to_do} with `piccolo recover`"
+    )
+}
+
+fn node_view(member: &Member) -> NodeView {
+    NodeView {
+        id: member.id,
+        name: member.name.clone(),
+        client: member.client,
+        cluster_client: member.cluster_client,
+        peer: member.peer,
+        state: member.state,
+        zone: member.zone.clone(),
+        weight: member.weight,
+        shards: member.shards,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_node_stays_full_until_below_the_threshold() {
+        let report = |memory, memory_max| Report { memory, memory_max, ..Report::default() };
+        let percent = |memory, was_full| percent_if_full(&report(memory, 1000), was_full, 1000);
+        assert_eq!(
+            [percent(1000, false), percent(1001, false), percent(12_000, false)],
+            [None, Some(101), Some(1200)]
+        );
+        assert_eq!(
+            [percent(981, true), percent(980, true), percent(0, true)],
+            [Some(99), None, None]
+        );
+        assert_eq!(percent_if_full(&report(5000, 0), true, 0), None, "there is no limit");
+        let smaller = |memory| percent_if_full(&report(memory, 1000), true, 2000);
+        assert_eq!([760, 750].map(smaller), [Some(76), None]);
+    }
+
+    #[test]
+    fn a_memory_limit_of_zero_means_no_limit() {
+        let room = |memory_max| memory_limit(&Report { memory_max, ..Report::default() });
+        assert_eq!([room(0), room(1000)], [None, Some(1000)]);
+    }
+
+    #[test]
+    fn the_minority_warning_has_a_singular_and_a_plural_form() {
+        let one = minority_warning(1);
+        assert!(one.starts_with("1 member is gone, and the rest are not a majority"), "{one}");
+        assert!(one.contains("restart it under the same name"), "{one}");
+        let two = minority_warning(2);
+        assert!(two.starts_with("2 members are gone"), "{two}");
+        assert!(two.contains("under the same names"), "{two}");
+        assert!(two.ends_with("with `piccolo recover`"), "{two}");
+    }
+}

@@ -1,0 +1,113 @@
+//! Rate limiting of the node's warnings, so that a lasting fault does not fill the log.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use piccolo_gossip::Gossip;
+use piccolo_schema::time::Moment;
+use piccolo_text::log_limiter::LogLimiter;
+
+use super::advice;
+
+/// Time without a cluster until the first warning, and between further warnings.
+const NO_CLUSTER_WARNING_AFTER: Duration = Duration::from_secs(10);
+const NO_CLUSTER_WARNING_EVERY: Duration = Duration::from_mins(1);
+
+/// How long a seed's sighting in another cluster counts. One seed is pinged about every 10 s.
+const FOREIGN_SEED_TTL: Duration = Duration::from_mins(1);
+
+/// Tracks which warnings are due. A method that returns a warning as due marks it as logged.
+#[derive(Debug)]
+pub(super) struct Warnings {
+    /// When to warn next that no cluster has been found.
+    no_cluster_at: Moment,
+    /// The member that refused this node because its cluster is full, and the member limit.
+    full: Option<(SocketAddr, u32)>,
+    /// Whether the current loss of the majority has been logged.
+    minority: bool,
+    /// The seed last seen in another cluster, and when.
+    foreign_seed: Option<(SocketAddr, Moment)>,
+    cluster_conflict: LogLimiter,
+    no_replies: LogLimiter,
+    blocked_leave: LogLimiter,
+}
+
+impl Warnings {
+    /// The state for a node that starts now.
+    pub(super) fn new(now: Moment) -> Self {
+        Self {
+            no_cluster_at: now + NO_CLUSTER_WARNING_AFTER,
+            full: None,
+            minority: false,
+            foreign_seed: None,
+            cluster_conflict: LogLimiter::default(),
+            no_replies: LogLimiter::default(),
+            blocked_leave: LogLimiter::default(),
+        }
+    }
+
+    /// Restarts the timer of the warning that no cluster has been found.
+    pub(super) fn begin_search(&mut self, now: Moment) {
+        self.no_cluster_at = now + NO_CLUSTER_WARNING_AFTER;
+    }
+
+    /// Records that a cluster is full, as the reason for the next [`Self::no_cluster`].
+    pub(super) fn note_full(&mut self, by: SocketAddr, members_max: u32) {
+        self.full = Some((by, members_max));
+    }
+
+    pub(super) fn note_foreign_seed(&mut self, now: Moment, seed: SocketAddr) {
+        self.foreign_seed = Some((seed, now));
+    }
+
+    /// A seed that was recently seen in another cluster.
+    pub(super) fn foreign_seed(&self, now: Moment) -> Option<SocketAddr> {
+        let (seed, seen_at) = self.foreign_seed?;
+        (now < seen_at + FOREIGN_SEED_TTL).then_some(seed)
+    }
+
+    /// The warning that explains why this node is in no cluster, if that warning is due.
+    pub(super) fn no_cluster(&mut self, now: Moment, gossip: &Gossip) -> Option<String> {
+        if now < self.no_cluster_at || gossip.cluster().is_some() {
+            return None;
+        }
+        self.no_cluster_at = now + NO_CLUSTER_WARNING_EVERY;
+        Some(match self.full.take() {
+            Some((by, members_max)) => advice::full(by, members_max),
+            None => advice::no_cluster(gossip),
+        })
+    }
+
+    /// Whether to warn that a majority is `lacking`: once each time that it is lost.
+    pub(super) fn minority_is_due(&mut self, lacking: bool) -> bool {
+        let was_logged = std::mem::replace(&mut self.minority, lacking);
+        lacking && !was_logged
+    }
+
+    /// Whether to warn that a member or a seed is in another cluster.
+    pub(super) fn cluster_conflict_is_due(&mut self, now: Moment) -> bool {
+        self.cluster_conflict.allow(now)
+    }
+
+    /// Whether to warn that a leave makes no progress.
+    pub(super) fn blocked_leave_is_due(&mut self, now: Moment) -> bool {
+        self.blocked_leave.allow(now)
+    }
+
+    /// Whether to warn that no member replies, or that slots wait for absent members.
+    pub(super) fn no_replies_is_due(&mut self, now: Moment) -> bool {
+        self.no_replies.allow(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_loss_of_the_majority_is_logged_once() {
+        let mut warnings = Warnings::new(Moment(0));
+        let due = [false, true, true, false, true].map(|lacking| warnings.minority_is_due(lacking));
+        assert_eq!(due, [false, true, false, false, true]);
+    }
+}

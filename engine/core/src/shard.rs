@@ -1,0 +1,385 @@
+//! One shard of a node as a sans-IO state machine: its slots, client connections and peer links.
+//!
+//! The caller passes input in ([`Shard::received`], [`Shard::receive_batch`], [`Shard::control`],
+//! ...), runs one iteration of the event loop ([`Shard::turn`]), and then collects the output:
+//! bytes to send ([`Shard::dirty`], [`Shard::output`]), batches for sibling shards
+//! ([`Shard::take_outbound`]), [`Shard::next_action`], and the time of the next turn
+//! ([`Shard::deadline`]). A shard has no socket, clock or thread of its own: a thread drives it in
+//! a node, and the simulator drives it in tests.
+//!
+//! Its parts are layered, and each may use the parts below it:
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `console` | answers commands about a connection, the node and the cluster |
+//! | `clients` | parses commands, forwards them to their leaders, and keeps replies in order |
+//! | `maintenance` | runs background work: elections, slot migration, expiry, statistics |
+//! | `slots` | executes, replicates, and decides when a write is acknowledged |
+//! | `peers` | owns the links to and from other nodes |
+//! | `mesh` | buffers messages to the other shards of the node |
+//!
+//! A lower part never calls a higher one. It queues events, which the shard dispatches upward.
+
+mod clients;
+mod console;
+mod context;
+mod env;
+mod inbound;
+mod maintenance;
+mod mesh;
+mod peers;
+mod probe;
+mod slots;
+mod task;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod turn;
+
+pub use crate::stats::calls::{CallResult, SharedCalls};
+pub use crate::stats::counters::{Proto, SharedCounters};
+pub use crate::stats::durations::{BOUNDS_MICROSECONDS, Path, SharedDurations};
+pub use crate::stats::gauge::Gauge;
+pub use clients::session::{ListenerKind, NewClient};
+pub use context::control::{Action, Control, ShardConfig};
+pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
+pub use context::settings::{Acks, ListenerSettings};
+pub use maintenance::migration_queue::MigrationBudget;
+pub use mesh::batch::MeshBatch;
+pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
+pub use piccolo_command::script::timer::ScriptTime;
+pub use probe::{Probe, SlotProbe};
+pub use slots::change_feed::{ChangeListener, Delta, SlotChange};
+pub(crate) use slots::eviction::RELIEVED_PERCENT;
+pub use slots::fast_path::{NoSiblings, Sibling, Siblings};
+pub use transport::ConnectionId;
+
+use std::net::SocketAddr;
+
+use piccolo_schema::ids::ClusterId;
+use piccolo_schema::slot_message::Route;
+use piccolo_schema::time::{Moment, Now};
+use piccolo_store::KeyHasher;
+use piccolo_store::record::NotARecord;
+use piccolo_wal::DiskSettings;
+use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
+use piccolo_wal::replay::Replay;
+use piccolo_wal::wal_buffer::WalBuffer;
+
+use clients::Clients;
+use clients::batch::Batch;
+use console::Console;
+use context::Context;
+use env::ShardEnv;
+use inbound::{Inbound, InboundBuffers};
+use maintenance::Maintenance;
+use slots::Slots;
+use slots::durability::Durability;
+use transport::RemoteKind;
+
+/// One shard of a node.
+#[derive(Debug)]
+pub struct Shard {
+    console: Console,
+    clients: Clients,
+    maintenance: Maintenance,
+    slots: Slots,
+    /// Peers, mesh and context, which are borrowed together.
+    env: ShardEnv,
+    /// Reusable buffers for client commands and for messages from other nodes.
+    batch: Batch,
+    inbound_buffers: InboundBuffers,
+    /// When the last periodic tick ran.
+    last_tick: Moment,
+}
+
+/// Configuration, and control messages from the node.
+impl Shard {
+    /// Creates a shard that belongs to no cluster yet.
+    pub fn new(config: ShardConfig, now: Now) -> Self {
+        let context = Context::new(config, now);
+        Self {
+            console: Console::default(),
+            clients: Clients::new(&context),
+            maintenance: Maintenance::new(now.moment),
+            slots: Slots::new(&context),
+            env: ShardEnv::new(context),
+            batch: Batch::default(),
+            inbound_buffers: InboundBuffers::default(),
+            last_tick: now.moment,
+        }
+    }
+
+    /// Sets the client listener settings. The default is [`ListenerSettings::default`].
+    pub fn set_listener_settings(&mut self, listener_settings: ListenerSettings) {
+        self.env.context.settings.listeners = listener_settings;
+    }
+
+    /// Sets how long a command waits for the leader of its slot. The default is [`DEADLINE`].
+    pub fn set_leader_wait(&mut self, wait: std::time::Duration) {
+        self.clients.set_leader_wait(wait);
+    }
+
+    /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
+    pub fn set_script_time(&mut self, time: ScriptTime) {
+        self.slots.scripts.timer.time = time;
+    }
+
+    /// Gives TIME a clock that returns the time since 1970. Without one, TIME counts microseconds
+    /// from the millisecond of the turn.
+    pub fn set_wall_clock(&mut self, clock: fn() -> std::time::Duration) {
+        self.slots.scripts.time.clock = Some(clock);
+    }
+
+    /// Sets the node's limits on slot migration. The default is
+    /// [`MigrationBudget::SLOTS_PER_SHARD`] slots at once.
+    pub fn set_migration_budget(&mut self, budget: MigrationBudget) {
+        self.maintenance.migrations.queue.set_budget(budget, self.env.context.shards);
+    }
+
+    /// Overrides the oldest and newest protocol version of this build, to test future versions.
+    pub fn set_protocol(&mut self, protocol: (u16, u16)) {
+        self.env.peers.handshake.protocol = protocol;
+    }
+
+    /// Registers `listener` for every later change to this shard's slots.
+    pub fn listen(&mut self, listener: Box<dyn ChangeListener>) {
+        self.slots.feed.listen(listener);
+    }
+
+    /// Sets the current time. Call it before passing in the input that arrived at that time.
+    pub fn set_now(&mut self, now: Now) {
+        debug_assert!(now.moment >= self.env.context.now.moment);
+        self.env.context.now = now;
+    }
+
+    /// Publishes process statistics: the process id, resident bytes, and user and system CPU time
+    /// in microseconds.
+    pub fn set_process_stats(&mut self, [id, resident_bytes, user, system]: [u64; 4]) {
+        let process = &self.env.context.published().info().process;
+        process.id.set(id);
+        process.resident_bytes.set(resident_bytes);
+        process.user_micros.set(user);
+        process.system_micros.set(system);
+    }
+
+    /// Handles a control message from the node.
+    pub fn control(&mut self, control: Control) {
+        let Self { console, clients, maintenance, slots, env, .. } = self;
+        match control {
+            Control::Enter { cluster, create } => {
+                env.context.enter(cluster);
+                slots.end_replay(&mut env.context);
+                if create {
+                    slots.create_all(env);
+                }
+            }
+            Control::Found(cluster) => {
+                self.control(Control::Enter { cluster, create: true });
+                self.slots.await_second_voters(&self.env.context);
+            }
+            Control::Keys(keys) => env.peers.handshake.keys = Some(keys),
+            Control::Members(members) => {
+                let before = env.context.replace_members(members);
+                maintenance.members_changed(slots, &env.context, &before);
+                slots.eviction.evict_for_full_peers(&env.context, &slots.local_slots, &before);
+                env.peers.sync_with_members(&mut env.context);
+                slots.update_rename_support(&env.context);
+                slots.update_safeguards(&env.context);
+                console.members_changed();
+            }
+            Control::Supported { by, epoch } => slots.epoch_changed(env, by, epoch),
+            Control::Wish(target) => {
+                env.context.target = target;
+                slots.update_safeguards(&env.context);
+                maintenance.target_changed(slots, env);
+            }
+            Control::PauseMoves(paused) => maintenance.migrations.queue.paused = paused,
+            Control::EndClients => clients.drain_all(slots, env),
+        }
+        self.dispatch_events();
+    }
+
+    /// Removes and returns the oldest pending action.
+    pub fn next_action(&mut self) -> Option<Action> {
+        self.env.context.actions.pop_front()
+    }
+
+    /// Returns the routes of this shard's slots that were learned since the last call.
+    pub fn take_routes(&mut self) -> Vec<Route> {
+        std::mem::take(&mut self.slots.new_routes)
+    }
+
+    /// Returns a read-only view for tests and invariant checks.
+    pub fn probe(&self) -> Probe<'_> {
+        Probe { maintenance: &self.maintenance, slots: &self.slots, env: &self.env }
+    }
+}
+
+/// The write-ahead log (WAL).
+impl Shard {
+    /// Enables the WAL, which belongs to `cluster` unless it is new. Writes wait (backpressure)
+    /// once `unsynced_bytes_max` bytes are not yet durable.
+    pub fn enable_wal(
+        &mut self,
+        settings: &DiskSettings,
+        cluster: ClusterId,
+        unsynced_bytes_max: usize,
+    ) {
+        let (context, hasher) = (&mut self.env.context, KeyHasher::new(cluster));
+        let wal = WalBuffer::new(context.index, settings.sync, hasher, unsynced_bytes_max);
+        let replay = Replay::new(hasher, |slot| self.slots.shard_of(slot) == context.index);
+        self.slots.feed.enable_wal(Durability::new(wal, replay));
+        context.settings.disk = Some(settings.clone());
+    }
+
+    /// Replays the next items of the WAL. All items must be replayed before the shard enters its
+    /// cluster.
+    ///
+    /// # Errors
+    ///
+    /// The items cannot be applied.
+    pub fn replay(&mut self, items: &ReplayBatch) -> Result<(), NotARecord> {
+        let replay = self.slots.feed.disk.as_mut().and_then(|disk| disk.replay.as_mut());
+        replay.ok_or(NotARecord)?.apply_batch(items)
+    }
+
+    /// Handles a status report from the WAL writer: how much is durable, and any fault.
+    pub fn on_disk_status(&mut self, status: DiskStatus) {
+        self.slots.on_disk_status(&mut self.env, status);
+        self.dispatch_events();
+    }
+
+    /// Returns the next WAL block to write. With `all`, also returns a block that is not yet due.
+    #[inline]
+    pub fn take_block(&mut self, all: bool) -> Option<Block> {
+        if all {
+            self.slots.flush_wal();
+        }
+        self.slots.feed.disk.as_mut()?.wal.take_block()
+    }
+}
+
+/// Connections and sibling shards.
+impl Shard {
+    /// Registers a new client connection. Its first commands may follow.
+    pub fn accept(&mut self, new_client: NewClient) -> ConnectionId {
+        self.clients.accept(&mut self.env.context, new_client)
+    }
+
+    /// Registers a new client that has no socket.
+    pub fn accept_client(
+        &mut self,
+        address: SocketAddr,
+        listener_kind: ListenerKind,
+    ) -> ConnectionId {
+        self.accept(NewClient {
+            address,
+            local: ([0; 4], 0).into(),
+            door: listener_kind,
+            descriptor: -1,
+        })
+    }
+
+    /// Registers a link that a peer opened. The peer's hello follows.
+    pub fn accept_link(&mut self) -> ConnectionId {
+        self.env.peers.accept(&mut self.env.context)
+    }
+
+    /// Reports that the connection requested by an [`Action::Connect`] is established.
+    pub fn connected(&mut self, connection_id: ConnectionId) {
+        self.env.peers.on_connected(connection_id);
+    }
+
+    /// How many more bytes the shard accepts from a connection right now.
+    pub fn read_capacity(&mut self, connection_id: ConnectionId) -> usize {
+        match connection_id.remote_kind() {
+            RemoteKind::Client => self.clients.read_limit(&self.env.context, connection_id),
+            RemoteKind::Peer => self.env.peers.read_limit(connection_id),
+        }
+    }
+
+    /// Passes in bytes that were read from a connection.
+    pub fn received(&mut self, connection_id: ConnectionId, bytes: &[u8]) {
+        match connection_id.remote_kind() {
+            RemoteKind::Client => {
+                self.clients.on_received(&mut self.env.context, connection_id, bytes);
+            }
+            RemoteKind::Peer => {
+                self.with_inbound(|inbound| inbound.read_link(connection_id, bytes));
+            }
+        }
+    }
+
+    /// Reports EOF on a connection. Returns true if the caller should close it now; otherwise the
+    /// shard first answers the commands that it has received.
+    pub fn received_eof(&mut self, connection_id: ConnectionId) -> bool {
+        match connection_id.remote_kind() {
+            RemoteKind::Client => self.clients.on_eof(connection_id),
+            RemoteKind::Peer => self.env.peers.on_eof(connection_id),
+        }
+        self.clients.connections.get(connection_id).is_none()
+    }
+
+    /// Reports that a connection is closed, by either side.
+    pub fn closed(&mut self, connection_id: ConnectionId) {
+        match connection_id.remote_kind() {
+            RemoteKind::Client => self.clients.on_closed(&mut self.env, connection_id),
+            RemoteKind::Peer => self.env.peers.on_closed(connection_id),
+        }
+        self.dispatch_events();
+    }
+
+    /// Returns the next connection with bytes to send, each one once. The caller sends them. Peer
+    /// links come first, so that other nodes can work while clients are written to.
+    #[inline]
+    pub fn dirty(&mut self) -> Option<ConnectionId> {
+        self.env.peers.next_dirty().or_else(|| self.clients.next_dirty(self.env.context.now.moment))
+    }
+
+    /// The next bytes to send on a connection. More may follow once these are sent.
+    pub fn output(&self, connection_id: ConnectionId) -> &[u8] {
+        match connection_id.remote_kind() {
+            RemoteKind::Client => self
+                .clients
+                .connections
+                .get(connection_id)
+                .map_or(&[], |client| client.outbox.unsent()),
+            RemoteKind::Peer => self.env.peers.output(connection_id),
+        }
+    }
+
+    /// Reports that `bytes` of the output were sent. Returns true if the caller should close the
+    /// connection now, because its last reply is out.
+    pub fn sent(&mut self, connection_id: ConnectionId, bytes: usize) -> bool {
+        match connection_id.remote_kind() {
+            RemoteKind::Client => self.clients.on_sent(&mut self.env.context, connection_id, bytes),
+            RemoteKind::Peer => self.env.peers.on_sent(&mut self.env.context, connection_id, bytes),
+        }
+    }
+
+    /// Handles a batch from a sibling shard.
+    pub fn receive_batch(&mut self, from: u16, batch: MeshBatch) {
+        self.with_inbound(|inbound| inbound.receive_batch(from, batch));
+    }
+
+    /// Returns the pending batch for a sibling shard, if any.
+    pub fn take_outbound(&mut self, to: u16) -> Option<MeshBatch> {
+        self.env.mesh.take_outbound(to)
+    }
+
+    /// Lends this shard to a sibling's fast path, between two of its own turns.
+    #[inline]
+    pub fn as_sibling(&mut self) -> Sibling<'_> {
+        Sibling { slots: &mut self.slots, context: &mut self.env.context }
+    }
+
+    #[inline(never)]
+    fn with_inbound(&mut self, handle: impl FnOnce(&mut Inbound<'_>)) {
+        let Self { console, clients, maintenance, slots, env, inbound_buffers: buffers, .. } = self;
+        handle(&mut Inbound { console, clients, maintenance, slots, env, buffers });
+        self.dispatch_events();
+    }
+}

@@ -1,0 +1,199 @@
+//! A batch of commands, parsed in place so that their entries can be prefetched before any runs.
+
+use std::ops::Range;
+
+use piccolo_command as command;
+use piccolo_command::script::declared_keys;
+use piccolo_command::{Command, Place, ResolveError};
+use piccolo_resp::parse::{Parsed, Parser, ProtocolError};
+use piccolo_resp::prefix::CommandPrefix;
+use piccolo_resp::{Args, Span};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_store::LONG_VALUE_BYTES_MIN;
+
+use crate::shard::transport::ConnectionId;
+
+/// Maximum commands that are prefetched and executed together: their entries fit the L1 cache.
+pub(crate) const BATCH_COMMANDS_MAX: usize = 128;
+
+/// Capacity for argument spans that stays allocated between batches.
+const SPANS_KEPT: usize = 64 << 10;
+
+/// The commands of a batch. Reused between batches to avoid allocations.
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    pub(crate) items: Vec<Item>,
+    pub(crate) spans: Vec<Span>,
+    /// The connections in order, each with the end index of its commands in `items`.
+    pub(crate) connections: Vec<(ConnectionId, usize)>,
+    /// The prefix of the last command that was identified by its name alone.
+    pub(super) opening: Option<CommandPrefix<&'static Command>>,
+}
+
+/// A command that is parsed but not executed yet.
+#[derive(Debug)]
+pub(crate) struct Item {
+    pub(crate) command: Result<&'static Command, Box<Rejection>>,
+    /// The range of its arguments in the batch's spans.
+    pub(super) spans: (u32, u32),
+    /// Its offset in the connection's unread bytes as of the start of the batch.
+    pub(crate) start: u32,
+    pub(crate) end: u32,
+    /// `None` if it has no keys or keys in several slots.
+    pub(crate) key_location: Option<KeyLocation>,
+}
+
+/// The location of a command's keys.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyLocation {
+    /// The slot of all the keys.
+    pub(crate) slot: Slot,
+    /// The slot's index in this shard, if this shard leads it.
+    pub(crate) slot_index: Option<u32>,
+    /// The hash of the first key.
+    pub(crate) hash: u64,
+}
+
+/// Why parsed input is not executed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejection {
+    /// An empty line, which is not answered.
+    #[error("no command")]
+    Blank,
+    #[error(transparent)]
+    Command(ResolveError),
+    /// The rest of the input cannot be parsed either, so the connection is closed.
+    #[error("ERR {error}{}", if *authenticated { "" } else { " (before AUTH)" })]
+    Protocol { error: ProtocolError, authenticated: bool },
+}
+
+impl Batch {
+    /// The batch length at which to stop when reading up to `read_ahead` more commands.
+    pub(super) fn len_limit(&self, read_ahead: u8) -> usize {
+        BATCH_COMMANDS_MAX.min(self.items.len() + usize::from(read_ahead))
+    }
+
+    /// Frees memory after a command with very many arguments.
+    pub(crate) fn shrink(&mut self) {
+        self.spans.shrink_to(SPANS_KEPT);
+    }
+
+    /// Parses the command at `unread[at..]` if it has the same prefix as the last one.
+    #[inline]
+    pub(super) fn parse_same_prefix(
+        &mut self,
+        parser: &Parser,
+        unread: &[u8],
+        at: usize,
+    ) -> Option<(Parsed, &'static Command)> {
+        let opening = self.opening.as_ref()?;
+        let parsed = opening.read(parser, unread, at, &mut self.spans)?;
+        Some((parsed, opening.meaning))
+    }
+
+    /// Slot index and hash of each key whose slot this shard leads.
+    pub(crate) fn local_keys(&self) -> impl Iterator<Item = (usize, u64)> + Clone {
+        self.keys()
+            .filter_map(|key_location| Some((key_location.slot_index? as usize, key_location.hash)))
+    }
+
+    /// The key locations of the batch's commands.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = KeyLocation> + Clone {
+        self.items.iter().filter_map(|item| item.key_location)
+    }
+}
+
+/// Looks up the command at `unread[at..]`. If its name alone identifies it, caches its prefix for
+/// the next command.
+pub(super) fn resolve(
+    opening: &mut Option<CommandPrefix<&'static Command>>,
+    unread: &[u8],
+    at: usize,
+    args: &Args<'_>,
+) -> Result<&'static Command, ResolveError> {
+    let command = command::resolve(args)?;
+    if command::is_resolved_by_name(command) {
+        *opening = CommandPrefix::new(unread, at, args, command);
+    }
+    Ok(command)
+}
+
+/// The slot that all keys of a command share, and the index of the first key. `None` for a command
+/// that never takes the fast path, such as WATCH.
+#[inline]
+pub(super) fn shared_slot(
+    command: &Command,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<(Slot, usize)> {
+    let first = usize::from(command.keys.first);
+    let may_use_fast_path =
+        first != 0 && matches!(command.place, Place::Slot(_) | Place::Split(..));
+    if may_use_fast_path && command.keys.is_single_key() {
+        return Some((database.home(args.get(first)), first));
+    }
+    slot_of_several(command, database, args)
+}
+
+#[inline(never)]
+fn slot_of_several(
+    command: &Command,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<(Slot, usize)> {
+    match command.place {
+        Place::Slot(_) | Place::Split(..) if command.keys.first != 0 => {
+            slot_of_all(command.keys(args), database, args)
+        }
+        Place::Script(_) => {
+            slot_of_all(declared_keys(args.get(2), args.len()).ok()?, database, args)
+        }
+        _ => None,
+    }
+}
+
+/// The slot that the keys at these indices share, with the first index.
+pub(super) fn slot_of_all(
+    mut keys: impl Iterator<Item = usize>,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<(Slot, usize)> {
+    let first = keys.next()?;
+    let slot = database.home(args.get(first));
+    keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))
+}
+
+impl Item {
+    /// An item from the lookup result, its range in the batch's spans, and its byte range.
+    #[inline]
+    pub(super) fn new(
+        command: Result<&'static Command, Box<Rejection>>,
+        spans: Range<usize>,
+        bytes: Range<usize>,
+    ) -> Self {
+        let (start, end) = (bytes.start as u32, bytes.end as u32);
+        Self {
+            command,
+            spans: (spans.start as u32, spans.end as u32),
+            start,
+            end,
+            key_location: None,
+        }
+    }
+
+    /// Whether any of a connection's commands is long enough for its value to be shared, not
+    /// copied.
+    #[inline]
+    pub(crate) fn any_long(items: &[Self]) -> bool {
+        let is_long = |bytes: u32| bytes as usize >= LONG_VALUE_BYTES_MIN;
+        items.last().is_some_and(|last| is_long(last.end))
+            && items.iter().any(|item| is_long(item.end - item.start))
+    }
+
+    /// Its argument spans.
+    #[inline]
+    pub(crate) fn spans_of<'a>(&self, spans: &'a [Span]) -> &'a [Span] {
+        &spans[self.spans.0 as usize..self.spans.1 as usize]
+    }
+}

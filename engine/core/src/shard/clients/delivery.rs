@@ -1,0 +1,237 @@
+//! Delivers replies to clients, each at its position in the reply order.
+//!
+//! A long value is shared, not copied, if it is the reply to a GET with no pending reply before it.
+//! All other replies copy their values.
+
+use piccolo_resp::Reply;
+use piccolo_schema::long_value::LongValue;
+
+use super::Clients;
+use super::connection::Connection;
+use super::reply_order::{QueuedReply, ReplyState, ReplyTo, SentCommand};
+use super::session::{Pause, ReplyMode};
+use crate::shard::context::Context;
+use crate::shard::transport::ConnectionId;
+use crate::shard::transport::outbox::Outbox;
+use crate::stats::calls::CallResult;
+
+impl Clients {
+    /// Reserves the next position in a connection's reply order, and returns its sequence number.
+    pub(super) fn reserve_reply(
+        &mut self,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        state: ReplyState,
+        sent_command: Option<SentCommand>,
+    ) -> u64 {
+        let Some(session) = self.connections.session(connection_id) else { return 0 };
+        let mute = session.reply_mode != ReplyMode::On;
+        let reply_seq = session.replies.push(state, sent_command, mute);
+        if let Some(number) = session.running_command.take()
+            && let Some(pending) = session.replies.pending(reply_seq)
+        {
+            pending.called = Some((number, context.now.moment));
+            context.counters.deferred += 1;
+        }
+        reply_seq
+    }
+
+    /// Sends a reply that is known now, after any pending replies.
+    pub(crate) fn send_reply(
+        &mut self,
+        connection_id: ConnectionId,
+        write: impl FnOnce(&mut Reply<'_>),
+    ) {
+        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let Connection { outbox, session, .. } = connection;
+        if session.replies.is_empty() && session.reply_mode == ReplyMode::On {
+            let start = outbox.bytes.len();
+            write(&mut Reply::new(&mut outbox.bytes, session.resp3));
+            session.last_result = CallResult::from_reply(&outbox.bytes[start..]);
+        } else {
+            let mut bytes = Vec::new();
+            write(&mut Reply::new(&mut bytes, session.resp3));
+            session.last_result = CallResult::from_reply(&bytes);
+            if session.reply_mode != ReplyMode::On {
+                return;
+            }
+            session.replies.push_ready(&bytes);
+        }
+        self.connections.mark_dirty(connection_id);
+    }
+
+    pub(crate) fn send_error(&mut self, connection_id: ConnectionId, text: &str) {
+        self.send_reply(connection_id, |reply| reply.error(text));
+    }
+
+    /// Delivers the answer to a command of one of this shard's clients.
+    pub(super) fn deliver(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
+        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(to.connection_id)
+        else {
+            if self.tasks.is_orphan(to) {
+                self.tasks.push_answer(to, answer);
+            }
+            return;
+        };
+        let Some(pending) = session.replies.pending(to.reply_seq) else { return };
+        match pending.state {
+            ReplyState::Waiting | ReplyState::Offered { .. } => {
+                pending.count(context, CallResult::from_reply(answer));
+                if !session.is_next(to.reply_seq) {
+                    session.replies.make_ready(to.reply_seq, answer.to_vec());
+                } else if session.replies.pop_next(answer.len()) {
+                    outbox.bytes.extend_from_slice(answer);
+                }
+                self.flush_ready_replies(to.connection_id);
+            }
+            ReplyState::Task(_) => self.tasks.push_answer(to, answer),
+            ReplyState::Ready(_) => {}
+        }
+    }
+
+    /// Delivers an answer that is a single long value.
+    #[cold]
+    pub(super) fn deliver_value(&mut self, context: &mut Context, to: ReplyTo, value: &LongValue) {
+        let send_reply = |outbox: &mut Outbox, resp3| outbox.reply(resp3).shared(value);
+        if !self.deliver_if_next(context, to, value.len(), CallResult::Ok, send_reply) {
+            let mut reply = Vec::new();
+            Reply::new(&mut reply, false).bulk(value);
+            self.deliver(context, to, &reply);
+        }
+    }
+
+    /// Lets `send_reply` put a reply of `bytes` directly into the outbox. Returns false if it is
+    /// not the next reply and must be delivered in another way.
+    pub(super) fn deliver_if_next(
+        &mut self,
+        context: &mut Context,
+        to: ReplyTo,
+        bytes: usize,
+        result: CallResult,
+        send_reply: impl FnOnce(&mut Outbox, bool),
+    ) -> bool {
+        let ReplyTo { connection_id, reply_seq, .. } = to;
+        let Some(connection) = self.connections.get_mut(connection_id) else {
+            return !self.tasks.is_orphan(to);
+        };
+        let Connection { outbox, session, .. } = connection;
+        if !session.is_next(reply_seq) {
+            return false;
+        }
+        let waiting = |pending: &&mut QueuedReply| pending.is_unanswered();
+        let Some(pending) = session.replies.pending(reply_seq).filter(waiting) else {
+            return false;
+        };
+        pending.count(context, result);
+        if session.replies.pop_next(bytes) {
+            send_reply(outbox, session.resp3);
+        }
+        self.flush_ready_replies(connection_id);
+        true
+    }
+
+    /// Moves the replies that are next and ready to the outbox, and resumes a connection that
+    /// waited for them.
+    pub(crate) fn flush_ready_replies(&mut self, connection_id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let Connection { outbox, session, .. } = connection;
+        if session.native.is_some() {
+            self.flush_ready_native(connection_id);
+        } else {
+            session.replies.flush_ready(outbox);
+        }
+        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let Connection { session, inbox, .. } = connection;
+        if session.replies.next_offer().is_some() {
+            self.fetches.due.push(connection_id);
+        }
+        let resumes = session.pause != Pause::No && session.try_resume() && inbox.len() > 0;
+        self.connections.mark_dirty(connection_id);
+        if resumes {
+            self.connections.mark_ready(connection_id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::time::Now;
+    use piccolo_store::LONG_VALUE_BYTES_MIN;
+
+    use super::*;
+    use crate::shard::testing::{connect, exchange, pair};
+    use crate::shard::{Shard, task};
+
+    /// Sends `input`, and returns the chunks of the reply with their memory addresses.
+    fn round_trip(
+        shards: &mut [Shard; 2],
+        client: ConnectionId,
+        input: &[u8],
+    ) -> Vec<(usize, Vec<u8>)> {
+        let mut input = input;
+        while !input.is_empty() {
+            let (part, rest) =
+                input.split_at(input.len().min(shards[0].read_capacity(client)).min(64 << 10));
+            input = rest;
+            shards[0].received(client, part);
+            shards[0].turn();
+        }
+        exchange(shards);
+        exchange(shards);
+        let mut chunks = Vec::new();
+        while let Some(connection_id) = shards[0].dirty() {
+            let output = shards[0].output(connection_id);
+            let bytes = output.len();
+            chunks.push((output.as_ptr().addr(), output.to_vec()));
+            shards[0].sent(connection_id, bytes);
+        }
+        chunks.retain(|(_, chunk)| !chunk.is_empty());
+        chunks
+    }
+
+    /// `k1` is in a slot of the first shard, `k` in a slot of the second.
+    #[test]
+    fn a_long_value_is_sent_without_a_copy_from_any_shard() {
+        let mut shards = pair(Now::default());
+        let client = connect(&mut shards[0]);
+        let value: Vec<u8> = (0..3 * LONG_VALUE_BYTES_MIN).map(|at| (at % 251) as u8).collect();
+        for key in [&b"k1"[..], b"k"] {
+            let set = task::command(&[b"SET", key, &value, b"EX", b"100"]);
+            assert_eq!(round_trip(&mut shards, client, &set)[0].1, b"+OK\r\n");
+            let get = task::command(&[b"GET", key]);
+            let chunks = [(); 2].map(|()| round_trip(&mut shards, client, &get));
+            let [first, second] = &chunks;
+            assert_eq!(first[0].1, format!("${}\r\n", value.len()).as_bytes());
+            assert!(first[1].1 == value && first[1] == second[1], "the same, at the same place");
+            assert_eq!((first.len(), &first[2].1[..]), (3, &b"\r\n"[..]));
+            // APPEND copies the value if it is shared.
+            let more = task::command(&[b"APPEND", key, b"!"]);
+            let length = format!(":{}\r\n", value.len() + 1);
+            assert_eq!(round_trip(&mut shards, client, &more)[0].1, length.as_bytes());
+            let counted = shards.each_ref().map(|shard| shard.env.context.counters.tally.bytes());
+            round_trip(&mut shards, client, &task::command(&[b"DEL", key]));
+            let left = shards.each_ref().map(|shard| shard.env.context.counters.tally.bytes());
+            let freed: usize = counted.iter().zip(left).map(|(before, after)| before - after).sum();
+            assert!(freed > value.len(), "{freed} bytes");
+        }
+    }
+
+    /// Replies that wait in a pipeline or are built from several answers hold copies.
+    #[test]
+    fn combined_replies_copy_their_values() {
+        let mut shards = pair(Now::default());
+        let client = connect(&mut shards[0]);
+        let value = vec![b'x'; LONG_VALUE_BYTES_MIN];
+        for key in [&b"k1"[..], b"k"] {
+            round_trip(&mut shards, client, &task::command(&[b"SET", key, &value]));
+        }
+        let get = |key| task::command(&[b"GET", key]);
+        let input = [get(b"k"), get(b"k1"), task::command(&[b"MGET", b"k", b"k1"])].concat();
+        let chunks =
+            [&input[..], b"", b""].map(|input| round_trip(&mut shards, client, input)).concat();
+        let chunks: Vec<u8> = chunks.into_iter().flat_map(|(_, chunk)| chunk).collect();
+        let one = [format!("${}\r\n", value.len()).as_bytes(), &value, b"\r\n"].concat();
+        let wanted = [&one[..], &one, b"*2\r\n", &one, &one].concat();
+        assert!(chunks == wanted, "{} bytes of {}", chunks.len(), wanted.len());
+    }
+}

@@ -1,0 +1,298 @@
+//! Dispatches parsed commands: to the fast path, the MULTI queue, one slot, several slots, or the
+//! console.
+
+use std::borrow::Cow;
+use std::ops::ControlFlow;
+
+use piccolo_command::combine::gathering::CrossSlotStrategy;
+use piccolo_command::databases::{self, SEVERAL_SLOTS};
+use piccolo_command::number::OTHER;
+use piccolo_command::spec::Flags;
+use piccolo_command::{Command, Place, SessionCommand, Sweep};
+use piccolo_resp::{Args, Span};
+use piccolo_schema::database::Database;
+use piccolo_schema::link::RequestKind;
+
+use super::Clients;
+use super::batch::{Item, Rejection};
+use super::connection::Connection;
+use super::invocation::{DispatchResult, Invocation};
+use super::moved::command_routing_error;
+use super::session::ListenerKind;
+use super::sweeps::{sweep_kind, swept_slots};
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::slots::Slots;
+use crate::shard::slots::fast_path::{Call, Siblings, run_at_sibling};
+use crate::shard::task;
+use crate::shard::task::{
+    CrossSlot, SlotQuery, SlotQueryKind, SlotRequest, Split, Task, Transaction,
+};
+use crate::shard::transport::ConnectionId;
+use crate::shard::transport::inbox::Inbox;
+use crate::stats::calls::CallResult;
+
+impl Clients {
+    /// Executes commands as long as each can take the fast path, in this shard or in an idle
+    /// sibling. Returns how many were executed.
+    #[inline]
+    pub(crate) fn run_fast_path(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+        items: &[Item],
+        spans: &[Span],
+        siblings: &mut dyn Siblings,
+    ) -> usize {
+        let Some(connection) = self.connections.get_mut(connection_id) else { return items.len() };
+        let Connection { inbox, outbox, session, turn_output_limit, .. } = connection;
+        if !session.allows_fast_path() {
+            return 0;
+        }
+        let (unread, mut last) = (inbox.unread(), None);
+        let (ShardEnv { context, lender, .. }, mut done) = (env, 0);
+        for item in items {
+            let (Some(key_location), Ok(command)) = (item.key_location, &item.command) else {
+                break;
+            };
+            if outbox.exceeds(*turn_output_limit) || matches!(command.place, Place::Script(_)) {
+                break;
+            }
+            let args = Args::new(unread, item.spans_of(spans))
+                .with_hash(u16::from(command.keys.first), key_location.hash);
+            let call =
+                Call { command, args, slot: key_location.slot, database: session.database, lender };
+            let start = outbox.bytes.len();
+            let mut reply = outbox.reply(session.resp3);
+            let is_executed = if let Some(slot_index) = key_location.slot_index {
+                slots.run_fast_path(context, slot_index as usize, context.now, &call, &mut reply)
+            } else {
+                let sibling = slots.partition.sibling_of(key_location.slot);
+                sibling.is_some_and(|at| run_at_sibling(siblings, at, context, &call, &mut reply))
+            };
+            if !is_executed {
+                break;
+            }
+            match outbox.bytes.get(start) {
+                Some(b'-') => {
+                    context.counters.calls.count_error(command.number, &outbox.bytes[start..]);
+                }
+                _ => context.counters.calls.count_ok(command.number),
+            }
+            (done, last) = (done + 1, Some(*command));
+        }
+        if let Some(command) = last {
+            context.counters.commands += done as u64;
+            session.last_command = command.name;
+            session.active = context.now.moment;
+            session.grow_read_ahead();
+        }
+        done
+    }
+
+    /// Starts a command that cannot take the fast path. Continues with the command and its inbox,
+    /// which is taken out until [`Self::end_command`]. Breaks with true if the command is rejected,
+    /// and with false if it must wait.
+    pub(crate) fn begin_command(
+        &mut self,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        item: &Item,
+    ) -> ControlFlow<bool, (&'static Command, Inbox)> {
+        let Some(Connection { inbox, outbox, session, .. }) =
+            self.connections.get_mut(connection_id)
+        else {
+            return ControlFlow::Break(true);
+        };
+        if outbox.is_full() {
+            // The command is parsed again once the client has read some replies.
+            return ControlFlow::Break(false);
+        }
+        session.active = context.now.moment;
+        session.read_ahead = session.read_ahead.saturating_mul(2);
+        match &item.command {
+            Ok(command) => {
+                session.last_command = command.name;
+                (session.running_command, session.last_result) =
+                    (Some(command.number), CallResult::Ok);
+                ControlFlow::Continue((command, std::mem::take(inbox)))
+            }
+            Err(rejection) => {
+                self.reject(context, connection_id, rejection);
+                ControlFlow::Break(true)
+            }
+        }
+    }
+
+    fn reject(
+        &mut self,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        rejection: &Rejection,
+    ) {
+        let session = self.connections.session(connection_id);
+        let Some(session) = session.filter(|_| !matches!(rejection, Rejection::Blank)) else {
+            return;
+        };
+        let text = session.refuse(rejection);
+        self.send_error(connection_id, &text);
+        context.counters.calls.count(OTHER, CallResult::Error);
+        if let Some(session) = self.connections.session(connection_id) {
+            session.end_skip();
+        }
+        if matches!(rejection, Rejection::Protocol { .. }) {
+            self.close_after_replies(connection_id);
+        }
+    }
+
+    /// Puts the inbox back. Counts a command that was `taken`; its result is counted later if the
+    /// answer is still pending.
+    pub(crate) fn end_command(
+        &mut self,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        inbox: Inbox,
+        taken: bool,
+    ) {
+        context.counters.commands += u64::from(taken);
+        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        connection.inbox = inbox;
+        if taken {
+            if let Some(number) = connection.session.running_command.take() {
+                context.counters.calls.count(number, connection.session.last_result);
+            }
+            connection.session.end_skip();
+        }
+    }
+
+    /// Checks a command, then queues or routes it.
+    pub(crate) fn dispatch(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+    ) -> DispatchResult {
+        let Invocation { connection_id, command, .. } = *call;
+        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(connection_id)
+        else {
+            return DispatchResult::Taken;
+        };
+        if !session.authenticated && !command.flags.contains(Flags::NO_AUTH) {
+            return self.deny(connection_id, "NOAUTH Authentication required.");
+        }
+        if env.context.is_replaying_wal() && !command.flags.contains(Flags::LOADING) {
+            let error = "LOADING this node is replaying its WAL or looking for its cluster";
+            return self.deny(connection_id, error);
+        }
+        if !session.admits(outbox.unsent_bytes(), self.requests.is_full()) {
+            return DispatchResult::Waits;
+        }
+        let (listener_kind, database) = (session.listener_kind, session.next_database());
+        let is_queued = session.transaction.is_some() && !ends_transaction(command);
+        if !env.context.members.all_support_databases()
+            && databases::needs_databases_feature(command, &call.args)
+        {
+            return self.deny(connection_id, &ClusterError::OldMember.to_string());
+        }
+        let slot =
+            call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
+        let call = &Invocation { slot, ..*call };
+        match command.place {
+            Place::Script(given) => self.dispatch_script(slots, env, call, given),
+            Place::Texts(which) if !(is_queued && command.is_refused_in_multi()) => {
+                self.dispatch_script_command(slots, env, call, which)
+            }
+            _ if is_queued => self.queue(slots, &env.context, call, Vec::new()),
+            _ => self.route(slots, env, call, listener_kind, database),
+        }
+    }
+
+    /// Routes a command to where it executes.
+    pub(super) fn route(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        listener_kind: ListenerKind,
+        database: Database,
+    ) -> DispatchResult {
+        let (Invocation { connection_id, command, ref args, slot, body }, context) =
+            (*call, &env.context);
+        let is_sent = !matches!(command.place, Place::Session(_));
+        if is_sent
+            && let Some(text) =
+                command_routing_error(slots, context, listener_kind, slot, command, args)
+        {
+            return self.deny(connection_id, &text);
+        }
+        let taken = match (command.place, slot) {
+            (Place::Session(which), _) => return DispatchResult::ForConsole(which),
+            // COMMAND is the only container that gets here without a subcommand.
+            (Place::Container(_), _) => return DispatchResult::ForConsole(SessionCommand::Command),
+            // Fetch the keys in pages: the slot may be large.
+            (Place::Sweep(Sweep::Keys), Some(slot)) => {
+                let all = SlotQuery::new(
+                    slot,
+                    database,
+                    SlotQueryKind::Keys(usize::MAX),
+                    args.get(1),
+                    true,
+                );
+                self.begin_task(&mut env.context, connection_id, || Task::SlotQuery(all))
+            }
+            (Place::Sweep(sweep), None) => match sweep_kind(context, sweep, args) {
+                Ok(kind) => {
+                    let sweep = task::Sweep::new(
+                        kind,
+                        database,
+                        swept_slots(slots, context, listener_kind),
+                    );
+                    self.begin_task(&mut env.context, connection_id, || Task::Sweep(sweep))
+                }
+                Err(text) => return self.deny(connection_id, text),
+            },
+            (_, Some(slot)) => {
+                let (kind, write) = (RequestKind::Command, command.is_write());
+                let request =
+                    SlotRequest { part: 0, slot, database, kind, write, body: Cow::Borrowed(body) };
+                self.forward_in_order(slots, env, connection_id, request)
+            }
+            (Place::Split(_, merge), None) => {
+                if let Some(text) = slots.early_refusal(context, command, None, args) {
+                    return self.deny(connection_id, text);
+                }
+                let bytes_max = self.connections.budget.bytes_max();
+                let split = || Split::new(command, merge, database, args, &env.lender, bytes_max);
+                self.begin_task(&mut env.context, connection_id, || Task::Split(split()))
+            }
+            (_, None) => {
+                let Some(how) = CrossSlotStrategy::of(command) else {
+                    return self.deny(connection_id, SEVERAL_SLOTS);
+                };
+                let cross_slot = || Task::CrossSlot(CrossSlot::new(command, how, database, args));
+                self.begin_task(&mut env.context, connection_id, cross_slot)
+            }
+        };
+        DispatchResult::of(taken)
+    }
+
+    /// Refuses a command with an error, and makes the open transaction fail, if any.
+    pub(super) fn deny(&mut self, connection_id: ConnectionId, text: &str) -> DispatchResult {
+        if let Some(session) = self.connections.session(connection_id) {
+            session.transaction.iter_mut().for_each(Transaction::fail);
+        }
+        self.send_error(connection_id, text);
+        DispatchResult::Taken
+    }
+}
+
+/// Commands that MULTI does not queue.
+fn ends_transaction(command: &Command) -> bool {
+    use SessionCommand as C;
+    matches!(
+        command.place,
+        Place::Session(C::Multi | C::Exec | C::Discard | C::Watch | C::Reset | C::Quit)
+    )
+}

@@ -1,0 +1,339 @@
+//! Forwards commands to the leader of their slot: this shard, a sibling or a peer. A command is
+//! retried after a redirect, and after a node failure if that is safe.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use piccolo_ring::group::Lane;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::limits::BODY_BYTES_MAX;
+use piccolo_schema::link::{Outcome, RequestKind};
+use piccolo_schema::slot_message::Route;
+use piccolo_store::LONG_VALUE_BYTES_MIN;
+
+use super::Clients;
+use super::reply_order::{ReplyState, ReplyTo, SentCommand};
+use super::requests::{LeaderWait, PendingRequest, RETRY, RequestPaths};
+use super::session::Pause;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::answers::{Answer, Answers};
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::work::{DEADLINE, Requester, ReturnAddress, Work, WorkHeader};
+use crate::shard::slots::Slots;
+use crate::shard::slots::routes::Destination;
+use crate::shard::task::{KEY_COUNT_WAIT, KeyCounts, SlotRequest};
+use crate::shard::transport::ConnectionId;
+
+impl Clients {
+    pub(crate) fn set_leader_wait(&mut self, wait: Duration) {
+        self.requests.leader_wait = LeaderWait(wait);
+    }
+
+    /// Forwards a command whose slot may be led elsewhere, or which follows a pending reply.
+    /// Returns false if it must wait so as not to overtake an earlier command.
+    pub(super) fn forward_in_order(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+        request: SlotRequest<'_>,
+    ) -> bool {
+        let SlotRequest { slot, write, .. } = request;
+        let to = slots.destination(&env.context, slot, request.body.len());
+        // A write waits for replicas on other nodes, if the target placement has any.
+        let alone = || env.context.target.placement.owners(Slot::default()).len() <= 1;
+        let is_quick = matches!(to, Destination::Sibling(_)) && (!write || alone());
+        let fence = self.requests.rounds.of(slot);
+        let sent_command =
+            SentCommand { slot, to, fence, bytes: request.body.len(), is_quick, write };
+        let reroutings = slots.routes.destination_changes() + self.requests.rounds.ended;
+        let Some(session) = self.connections.session(connection_id) else { return true };
+        if session.replies.overtakes(&sent_command, reroutings) {
+            session.pause = Pause::UntilAnswered;
+            return false;
+        }
+        if session.replies.is_empty() {
+            session.replies.reroutings_seen = reroutings;
+        }
+        let resp3 = session.resp3;
+        let reply_seq = self.reserve_reply(
+            &mut env.context,
+            connection_id,
+            ReplyState::Waiting,
+            Some(sent_command),
+        );
+        self.request(slots, env, request, resp3, ReplyTo { connection_id, reply_seq, part: 0 });
+        true
+    }
+
+    /// Sends a request to the slot's leader, now or once the leader is known.
+    pub(super) fn request(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        request: SlotRequest<'_>,
+        resp3: bool,
+        reply_to: ReplyTo,
+    ) {
+        let SlotRequest { slot, database, kind, write, body, .. } = request;
+        let body = match body {
+            Cow::Borrowed(body) => {
+                env.lender.lend(body).unwrap_or_else(|| self.requests.bodies.keep(body))
+            }
+            Cow::Owned(body) => body.into(),
+        };
+        let mut deadline = self.requests.leader_wait.deadline(env.context.now.moment, body.len());
+        if kind == RequestKind::Sweep && KeyCounts::is_request(&body) {
+            deadline = deadline.min(env.context.now.moment + KEY_COUNT_WAIT);
+        }
+        let head =
+            WorkHeader { slot, database, kind, resp3, fence: 0, source: env.source(), deadline };
+        let id = self.requests.insert(PendingRequest::new(head, write, body, reply_to));
+        self.send(slots, env, id, None);
+    }
+
+    /// Sends a request to the presumed leader of its slot, or parks it. A retry passes the `paths`
+    /// of the requests in flight; on the first attempt the session has already checked the order.
+    fn send(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        id: u64,
+        paths: Option<&mut RequestPaths>,
+    ) {
+        let Some(request) = self.requests.get(id) else { return };
+        if request.head.database != Database::FIRST && !env.context.members.all_support_databases()
+        {
+            return self.fail(&mut env.context, id, ClusterError::OldMember);
+        }
+        if request.may_apply_partially(&env.context) {
+            return self.fail(&mut env.context, id, ClusterError::NoCollections);
+        }
+        let (slot, seq, bytes) = (request.head.slot, request.seq, request.body.len());
+        let to = slots.destination(&env.context, slot, bytes);
+        let fence = self.requests.rounds.of(slot);
+        let is_unreachable = match to {
+            Destination::Nowhere => true,
+            Destination::Peer(node, lane) => {
+                env.peers.silence.is_silent(node) || env.peers.link(node, lane).is_none()
+            }
+            Destination::Here | Destination::Sibling(_) => false,
+        };
+        let overtakes = self.requests.has_parked(slot)
+            || paths.as_ref().is_some_and(|paths| paths.overtakes(slot, seq, (to, fence)));
+        if is_unreachable || overtakes {
+            return self.requests.park(id, env.context.now.moment + RETRY);
+        }
+        if let Some(paths) = paths {
+            paths.note(slot, seq, (to, fence));
+            let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
+            if let Some(session) = self.connections.session(connection_id) {
+                session.replies.note_resent(reply_seq, to);
+            }
+        }
+        if bytes > BODY_BYTES_MAX && matches!(to, Destination::Peer(..)) {
+            return self.fail(&mut env.context, id, ClusterError::RequestTooLong(bytes));
+        }
+        let Some(request) = self.requests.get_mut(id) else { return };
+        (request.to, request.head.fence) = (Some(to), fence);
+        transmit(slots, env, id, request);
+        self.deliver_own_answers(slots, env);
+    }
+
+    /// Delivers the answers of this shard's slots to this shard's clients.
+    #[inline]
+    pub(crate) fn deliver_own_answers(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        while env.mesh.has_own_answers() {
+            let answers = env.mesh.take_own_answers();
+            self.on_answers(slots, env, &answers);
+            env.mesh.recycle_own_answers(answers);
+        }
+    }
+
+    /// Handles a shard's answers. Answers to requests from peers are passed on to those peers.
+    pub(crate) fn on_answers(&mut self, slots: &mut Slots, env: &mut ShardEnv, answers: &Answers) {
+        for (address, answer) in answers.iter() {
+            match address {
+                ReturnAddress::Own(id) => self.on_answer(slots, env, id, answer),
+                ReturnAddress::Link(link, id) => env.peers.answer(link, id, answer),
+            }
+        }
+    }
+
+    /// Handles the answer to one of this shard's requests.
+    pub(crate) fn on_answer(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        id: u64,
+        answer: Answer<'_>,
+    ) {
+        match answer {
+            Answer::Outcome(Outcome::Done(reply)) => {
+                let Some(request) = self.requests.remove(id) else { return };
+                if request.is_rejected_by_old_member(reply) {
+                    let refusal = ClusterError::NoCollections.reply();
+                    return self.deliver(&mut env.context, request.reply_to, &refusal);
+                }
+                self.deliver(&mut env.context, request.reply_to, reply);
+            }
+            Answer::Value(value) => {
+                let Some(request) = self.requests.remove(id) else { return };
+                self.deliver_value(&mut env.context, request.reply_to, value);
+            }
+            Answer::Outcome(Outcome::Bounced(route)) => self.on_redirect(slots, env, id, &route),
+            Answer::Outcome(Outcome::Unknown) => self.lost(&mut env.context, id),
+        }
+    }
+
+    /// Handles a redirect. `route` names the slot's leader as far as the redirecting shard knows.
+    fn on_redirect(&mut self, slots: &mut Slots, env: &mut ShardEnv, id: u64, route: &Route) {
+        let Some(request) = self.requests.get(id) else { return };
+        let (head, previous, bytes) = (request.head, request.to, request.body.len());
+        env.context.counters.redirected += 1;
+        self.requests.rounds.end(&head);
+        slots.learn_route(env, route, true);
+        // The redirect leads to the same destination: back off until routes update.
+        let is_same_destination =
+            Some(slots.destination(&env.context, head.slot, bytes)) == previous;
+        let now = env.context.now.moment;
+        self.requests.park(id, if is_same_destination { now + RETRY } else { now });
+    }
+
+    /// Fails a request whose answer will never arrive.
+    fn lost(&mut self, context: &mut Context, id: u64) {
+        let write = self.requests.get(id).is_some_and(|request| request.write);
+        self.fail(context, id, if write { ClusterError::Unknown } else { ClusterError::ReadLost });
+    }
+
+    fn fail(&mut self, context: &mut Context, id: u64, error: ClusterError) {
+        if let Some(request) = self.requests.remove(id) {
+            self.deliver(context, request.reply_to, &error.reply());
+        }
+    }
+
+    /// A link is gone: the outcome of its writes is unknown, and its reads are retried. A read
+    /// fails instead if its client sent a write on the slot behind it: a retry might see that.
+    pub(crate) fn on_link_lost(&mut self, env: &mut ShardEnv, node: NodeId, lane: Lane) {
+        let lost_link = Some(Destination::Peer(node, lane));
+        let last_reads = BTreeSet::from_iter(self.requests.last_reads_at(node));
+        for id in self.requests.ids(|request| request.to == lost_link) {
+            if last_reads.contains(&id) && !self.has_client_moved_on(id) {
+                self.retry_read(env, id);
+            } else {
+                self.lost(&mut env.context, id);
+            }
+        }
+    }
+
+    /// Retries the reads at a node that has become silent, since other nodes may now lead its
+    /// slots. Writes keep waiting, because the node may recover and answer. So do reads that
+    /// precede a write of the same client, or they could run after that write.
+    pub(crate) fn retry_reads_at(&mut self, env: &mut ShardEnv, node: NodeId) {
+        for id in self.requests.last_reads_at(node) {
+            if !self.has_client_moved_on(id) {
+                self.retry_read(env, id);
+            }
+        }
+        // Replies that the node has offered now time out like other requests.
+        let deadline = env.context.now.moment + DEADLINE;
+        for request in self.requests.at_peer(node).filter(|request| request.incoming.is_some()) {
+            request.head.deadline = request.head.deadline.min(deadline);
+        }
+    }
+
+    /// Whether a read was executed and its client has since moved on to another command on the
+    /// slot. A retry might then see that command's effect.
+    fn has_client_moved_on(&self, id: u64) -> bool {
+        let Some(request) = self.requests.get(id).filter(|request| request.incoming.is_some())
+        else {
+            return false;
+        };
+        let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
+        let client = self.connections.get(connection_id);
+        client
+            .is_some_and(|client| client.session.replies.has_moved_on(reply_seq, request.head.slot))
+    }
+
+    /// Retries a read under a new id. The first destination may still answer, and that answer could
+    /// be stale compared with what the client has read since.
+    fn retry_read(&mut self, env: &mut ShardEnv, id: u64) {
+        self.decline_offer(env, id);
+        let Some(id) = self.requests.renumber(id) else { return };
+        let deadline = self.requests.leader_wait.deadline(env.context.now.moment, 0);
+        let Some(request) = self.requests.get_mut(id) else { return };
+        request.head.deadline = request.head.deadline.min(deadline);
+        // Start a new round, so that later requests do not count as being on this read's old path.
+        let sent = request.head;
+        self.requests.rounds.end(&sent);
+        self.requests.park(id, env.context.now.moment + RETRY);
+    }
+
+    /// Retries parked requests in their original order, and times out overdue requests.
+    #[inline]
+    pub(crate) fn tick_requests(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        if !self.requests.is_idle() {
+            self.send_parked(slots, env);
+            self.time_out_overdue(env);
+        }
+    }
+
+    fn send_parked(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        let due = self.requests.parked_due(env.context.now.moment);
+        if due.is_empty() {
+            return;
+        }
+        let mut paths = self.requests.paths(&due);
+        for slot in due {
+            for id in self.requests.unpark(slot) {
+                self.send(slots, env, id, Some(&mut paths));
+            }
+        }
+    }
+
+    fn time_out_overdue(&mut self, env: &mut ShardEnv) {
+        for id in self.requests.overdue(env.context.now.moment) {
+            let Some(request) = self.cancel_request(env, id) else { continue };
+            let error = if request.to.is_some() && request.write {
+                ClusterError::WriteTimeout
+            } else {
+                ClusterError::NotServed(request.head.slot)
+            };
+            self.deliver(&mut env.context, request.reply_to, &error.reply());
+        }
+    }
+}
+
+/// Passes a request to its destination. A local slot answers by request id like any other, so that
+/// a redirect finds the request again.
+fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingRequest) {
+    let (work, address) =
+        (Work { head: request.head, body: &request.body }, ReturnAddress::Own(id));
+    let long = (request.body.len() >= LONG_VALUE_BYTES_MIN).then(|| request.body.clone());
+    match request.to {
+        Some(Destination::Here) => {
+            let opened = long.map(|body| env.lender.open(body));
+            slots.serve(env, &work, Requester { shard: env.context.index, address });
+            if let Some(opened) = opened {
+                env.lender.close(opened);
+            }
+        }
+        Some(Destination::Sibling(shard)) => match long {
+            Some(body) => env.mesh.batch_for(shard).push_long_work(address, work.head, body),
+            None => env.mesh.batch_for(shard).push_work(address, &work),
+        },
+        Some(Destination::Peer(node, lane)) => {
+            if let Some(link) = env.peers.link(node, lane) {
+                link.push_request(&work.request(id, env.context.now.moment));
+            }
+            // A sweep over all slots is one command, not thousands.
+            env.context.counters.forwarded += u64::from(work.head.kind != RequestKind::Sweep);
+        }
+        Some(Destination::Nowhere) | None => {
+            debug_assert!(false, "a request without a destination must be parked");
+        }
+    }
+}

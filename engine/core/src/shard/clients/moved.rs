@@ -1,0 +1,80 @@
+//! The MOVED and CROSSSLOT errors of the cluster port.
+
+use std::net::SocketAddr;
+
+use piccolo_command::Command;
+use piccolo_gossip::State;
+use piccolo_resp::Args;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::key_slot::slot_of;
+
+use super::session::ListenerKind;
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
+use crate::shard::slots::routes::Destination;
+
+pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+/// The [`routing_error`] for a command. `slot` is the slot of all its keys, if known.
+pub(super) fn command_routing_error(
+    slots: &Slots,
+    context: &Context,
+    listener_kind: ListenerKind,
+    slot: Option<Slot>,
+    command: &Command,
+    args: &Args<'_>,
+) -> Option<String> {
+    if let Some(slot) = slot {
+        return moved_error(slots, context, listener_kind, slot);
+    }
+    routing_error(
+        slots,
+        context,
+        listener_kind,
+        command.keys(args).map(|index| slot_of(args.get(index))),
+    )
+}
+
+/// The CROSSSLOT or MOVED error that a client on the cluster port gets for keys in these slots, if
+/// any.
+pub(crate) fn routing_error(
+    slots: &Slots,
+    context: &Context,
+    listener_kind: ListenerKind,
+    mut key_slots: impl Iterator<Item = Slot>,
+) -> Option<String> {
+    if listener_kind != ListenerKind::Cluster {
+        return None;
+    }
+    let first = key_slots.next()?;
+    if key_slots.any(|slot| slot != first) {
+        return Some(CROSS_SLOT.into());
+    }
+    moved_error(slots, context, listener_kind, first)
+}
+
+/// The MOVED error for a client on the cluster port, if another node leads the slot.
+///
+/// The target always comes from a route, whose term only rises. The named node led in that term, so
+/// the client is never sent in circles. A node that has stepped down and does not know the next
+/// leader keeps the command.
+fn moved_error(
+    slots: &Slots,
+    context: &Context,
+    listener_kind: ListenerKind,
+    slot: Slot,
+) -> Option<String> {
+    if listener_kind != ListenerKind::Cluster {
+        return None;
+    }
+    let Destination::Peer(node, _) = slots.destination(context, slot, 0) else { return None };
+    let node = context.members.node(node)?;
+    let is_alive = !matches!(node.state, State::Dead | State::Left);
+    is_alive.then(|| format!("MOVED {slot} {}", redis_address(node.cluster_client)))
+}
+
+/// Formats an address as Redis does. Clients split it at the last colon and use the first part
+/// verbatim as the host, so IPv6 has no brackets.
+pub(crate) fn redis_address(address: SocketAddr) -> String {
+    format!("{}:{}", address.ip(), address.port())
+}

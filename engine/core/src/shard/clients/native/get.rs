@@ -1,0 +1,277 @@
+//! The fast path for native GETs of local keys: a direct table lookup, with no internal command.
+
+use std::sync::LazyLock;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::kv;
+use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Request, Value};
+use piccolo_store as store;
+
+use super::state::number_of;
+use crate::shard::clients::Clients;
+use crate::shard::clients::connection::Connection;
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+/// The internal command under which a GET is counted, and as which it is forwarded.
+const NAME: &str = "n.get";
+
+static NUMBER: LazyLock<u16> = LazyLock::new(|| number_of(NAME));
+
+/// A frame of this size has several requests or a long value. For a single request, prefetching
+/// costs more than it gains.
+pub(super) const PREFETCH_FRAME_BYTES_MIN: usize = 256;
+
+/// Maximum requests prefetched at once: the first one's data must still be cached when the last
+/// one's is prefetched.
+const PREFETCH_REQUESTS_MAX: usize = 128;
+
+/// The slot and hash of a key, computed once.
+#[derive(Clone, Copy, Default)]
+struct Digest {
+    slot: Slot,
+    hash: u64,
+}
+
+impl Digest {
+    #[inline]
+    fn of(context: &Context, key: &[u8]) -> Self {
+        Self { slot: slot_of(key), hash: context.hasher.hash(key) }
+    }
+}
+
+impl Clients {
+    /// Answers a GET if no reply is pending before it, its slot allows the fast path, and the entry
+    /// has not expired. Returns false if it must take the general path.
+    pub(super) fn try_fast_get(
+        &mut self,
+        slots: &mut Slots,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        request: &Request<'_>,
+        kind: GetKind,
+    ) -> bool {
+        let session =
+            self.connections.session(connection_id).filter(|session| session.replies.is_empty());
+        let Some(session) = session else { return false };
+        let sought = (request.key, Digest::of(context, request.key));
+        let Some(answer) = look_up(slots, context, session.database, sought, kind) else {
+            return false;
+        };
+        session.last_command = NAME;
+        self.send_native_now(connection_id, request.id, answer);
+        true
+    }
+
+    /// Answers the items of a frame from index `first` on, while each is such a GET and
+    /// `requests_left` allows. Returns the index of the next item, if any remains.
+    pub(super) fn run_fast_gets(
+        &mut self,
+        slots: &mut Slots,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        (frame, mut first): (&[u8], u32),
+        requests_left: &mut usize,
+    ) -> Result<Option<u32>, Malformed> {
+        let mut digests = [Digest::default(); PREFETCH_REQUESTS_MAX];
+        loop {
+            let prefetched = prefetch_requests(slots, context, frame, first, &mut digests);
+            match self.run_prefetched_gets(
+                slots,
+                context,
+                connection_id,
+                (frame, first),
+                &digests[..prefetched],
+                requests_left,
+            )? {
+                Some(next)
+                    if next == first + PREFETCH_REQUESTS_MAX as u32 && *requests_left > 0 =>
+                {
+                    first = next;
+                }
+                next => return Ok(next),
+            }
+        }
+    }
+
+    /// Like [`Self::run_fast_gets`], for the prefetched items, which have `digests`.
+    fn run_prefetched_gets(
+        &mut self,
+        slots: &mut Slots,
+        context: &mut Context,
+        key: ConnectionId,
+        (frame, first): (&[u8], u32),
+        digests: &[Digest],
+        requests_left: &mut usize,
+    ) -> Result<Option<u32>, Malformed> {
+        let is_admitted = self.admits_request(key, false);
+        let connection = self.connections.get_mut(key);
+        let connection =
+            connection.filter(|connection| is_admitted && connection.session.replies.is_empty());
+        let Some(Connection { outbox, session, turn_output_limit, .. }) = connection else {
+            return Ok(Some(first));
+        };
+        let Some(native) = session.native.as_mut().filter(|native| native.has_hello) else {
+            return Ok(Some(first));
+        };
+        let mut digests = digests.iter().take(*requests_left);
+        let next = kv::read_in(frame, first, |database, item| {
+            let Item::Request(Request { id, key, op: Op::Get(kind) }) = item else { return false };
+            let has_capacity = !outbox.is_full() && !outbox.exceeds(*turn_output_limit);
+            let Some(&digest) = digests.next().filter(|_| has_capacity) else { return false };
+            let Some(answer) = look_up(slots, context, database, (key, digest), kind) else {
+                return false;
+            };
+            native.batch.push(&Reply { id, answer }, &mut outbox.bytes);
+            (session.database, session.last_command) = (database, NAME);
+            context.counters.commands += 1;
+            *requests_left -= 1;
+            true
+        });
+        self.mark_native_dirty(key);
+        next
+    }
+}
+
+/// Looks up the key of a GET and counts the call; `None` if it must take the general path.
+#[expect(clippy::inline_always, reason = "moving the answer costs as much as the lookup")]
+#[inline(always)]
+fn look_up<'a>(
+    slots: &'a mut Slots,
+    context: &mut Context,
+    database: Database,
+    (key, Digest { slot, hash }): (&[u8], Digest),
+    kind: GetKind,
+) -> Option<Answer<'a>> {
+    let slot_index =
+        slots.fast_path_index(context, database.slot().unwrap_or(slot), database, false)?;
+    let local_slot = &mut slots.local_slots[slot_index];
+    if context.memory.policy.counts_uses() {
+        local_slot.table.change_uncounted(database, |table| table.count_use(hash, key));
+    }
+    let entry = local_slot.table.selected.get(hash, key);
+    let has_expired =
+        |entry: store::Entry<'_>| entry.expires.is_some_and(|at| at <= context.now.wall);
+    if entry.is_some_and(|entry| entry.is_collection || has_expired(entry)) {
+        return None;
+    }
+    let lookups = &mut context.counters.lookups;
+    *if entry.is_some() { &mut lookups.hits } else { &mut lookups.misses } += 1;
+    context.counters.calls.count_ok(*NUMBER);
+    Some(entry.map_or(Answer::Absent, |entry| Answer::Entry(reply_for(&entry, kind))))
+}
+
+/// Prefetches the entries for the requests of a frame, from index `first` on. Returns how many of
+/// `digests` it has filled.
+fn prefetch_requests(
+    slots: &mut Slots,
+    context: &Context,
+    frame: &[u8],
+    first: u32,
+    digests: &mut [Digest; PREFETCH_REQUESTS_MAX],
+) -> usize {
+    let mut prefetched = 0;
+    kv::read_keys(frame, first, |key| {
+        let digest = Digest::of(context, key);
+        slots.start_prefetch_for_key(context, digest.slot, digest.hash);
+        digests[prefetched] = digest;
+        prefetched += 1;
+        prefetched < PREFETCH_REQUESTS_MAX
+    });
+    slots.finish_prefetch();
+    prefetched
+}
+
+fn reply_for<'a>(entry: &store::Entry<'a>, kind: GetKind) -> Entry<'a> {
+    let whole = match kind {
+        GetKind::Whole => true,
+        GetKind::Head => false,
+        GetKind::UpTo(bytes) => entry.value.len() as u64 <= u64::from(bytes),
+    };
+    Entry {
+        version: entry.version.packed(),
+        expires_at_ms: entry.expires.map_or(0, |at| at.0),
+        meta: entry.meta,
+        value_bytes: entry.value.len() as u32,
+        value: whole.then_some(Value::Here(entry.value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::kv::{Condition, Expiry, Hello, Op, PREFACE, PROTOCOL, Set};
+    use piccolo_schema::time::{Now, UnixMillis};
+
+    use super::*;
+    use crate::shard::Shard;
+    use crate::shard::clients::native::answer::AnswerKind;
+    use crate::shard::testing::{connect, leader};
+
+    fn reply_for(shard: &mut Shard, client: ConnectionId) -> Vec<u8> {
+        shard.clients.write_natives();
+        let output = shard.output(client).to_vec();
+        shard.sent(client, output.len());
+        output
+    }
+
+    fn dispatch_keyed(
+        shard: &mut Shard,
+        client: ConnectionId,
+        request: &Request<'_>,
+        kind: AnswerKind,
+    ) -> bool {
+        shard.clients.dispatch_keyed(&mut shard.slots, &mut shard.env, client, request, b"", kind)
+    }
+
+    /// The internal command that a forwarded GET becomes is the oracle.
+    #[test]
+    fn a_fast_path_get_matches_the_internal_command() {
+        let at = |wall| Now { wall: UnixMillis(wall), ..Now::default() };
+        let mut shard = leader(at(1_000));
+        let client = connect(&mut shard);
+        let mut input = PREFACE.to_vec();
+        kv::write_hello(
+            &Hello { protocol: PROTOCOL, features: 0, name: "c", password: b"" },
+            &mut input,
+        );
+        shard.received(client, &input);
+        shard.turn();
+        let long = vec![b'x'; 300_000];
+        let entries = [
+            ("a", &b""[..], Expiry::Never),
+            ("b", b"b", Expiry::InMs(50)),
+            ("c", &long, Expiry::InMs(500)),
+        ];
+        for (key, value, expiry) in entries {
+            let set = Set {
+                value: Value::Here(value),
+                condition: Condition::Always,
+                expiry,
+                meta: key.as_bytes(),
+            };
+            let request = Request { id: 0, key: key.as_bytes(), op: Op::Set(set) };
+            assert!(dispatch_keyed(&mut shard, client, &request, AnswerKind::Written));
+        }
+        reply_for(&mut shard, client);
+        for (wall, expired) in [(1_049, false), (1_050, true)] {
+            shard.set_now(at(wall));
+            for key in ["a", "b", "c", "d"] {
+                for kind in [GetKind::Whole, GetKind::Head, GetKind::UpTo(0), GetKind::UpTo(1)] {
+                    let request = Request { id: 7, key: key.as_bytes(), op: Op::Get(kind) };
+                    let Shard { clients, slots, env, .. } = &mut shard;
+                    let here =
+                        clients.try_fast_get(slots, &mut env.context, client, &request, kind);
+                    let first = reply_for(&mut shard, client);
+                    assert!(dispatch_keyed(&mut shard, client, &request, AnswerKind::Entry));
+                    let second = reply_for(&mut shard, client);
+                    // The first command that finds an expired key deletes it.
+                    let left = !(expired && key == "b" && matches!(kind, GetKind::Whole));
+                    assert_eq!((here, first == second), (left, left), "{key} at {wall}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The session state that only native clients have.
+
+use std::collections::VecDeque;
+
+use piccolo_command as command;
+use piccolo_command::number::{CommandNumber, OTHER};
+use piccolo_schema::kv::{Extent, ReplyBatch};
+
+use super::answer::AnswerKind;
+
+/// The native protocol's part of a session.
+#[derive(Debug, Default)]
+pub(crate) struct NativeSession {
+    pub(super) is_counted: bool,
+    pub(super) has_preface: bool,
+    pub(super) has_hello: bool,
+    /// The client sends polls instead of requests.
+    pub(super) is_watcher: bool,
+    /// The extent of the frame at the start of the inbox, if that frame is complete.
+    pub(super) extent: Option<Extent>,
+    /// Number of that frame's requests that are already dispatched.
+    pub(super) items_done: u32,
+    /// Request id and format of every pending reply.
+    pub(super) pending: VecDeque<(u64, PendingFormat)>,
+    pub(super) batch: ReplyBatch,
+    /// The final message, sent after all earlier replies.
+    pub(super) final_message: Vec<u8>,
+    /// It is in the shard's list of connections with replies to write.
+    pub(super) is_dirty: bool,
+}
+
+impl NativeSession {
+    /// Whether all batched replies and the final message are written.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.batch.is_empty() && self.final_message.is_empty()
+    }
+}
+
+/// The format in which a pending reply arrives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum PendingFormat {
+    /// The RESP reply of an internal command, to be converted.
+    Answer(AnswerKind),
+    /// An encoded native frame.
+    Frame,
+}
+
+/// The command number under which calls of an internal command are counted.
+pub(super) fn number_of(name: &str) -> CommandNumber {
+    command::find_internal(name.as_bytes()).map_or(OTHER, |found| found.number)
+}

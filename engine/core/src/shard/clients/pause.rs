@@ -1,0 +1,61 @@
+//! CLIENT PAUSE: the commands of this node's clients wait for a while.
+
+use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_schema::time::Moment;
+
+use super::session::{Pause, Session};
+
+/// Maximum pause in milliseconds: one hour, so that a pause from a typo ends by itself.
+pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
+
+/// Which commands are paused, and until when.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ClientPause {
+    until: Moment,
+    /// All commands are paused, not only writes.
+    all: bool,
+}
+
+impl ClientPause {
+    /// A pause that covers both the requested pause and the active one.
+    pub(super) fn merged(old: Option<Self>, until: Moment, all: bool) -> Self {
+        let old = old.unwrap_or(Self { until, all });
+        Self { until: old.until.max(until), all: old.all || all }
+    }
+
+    pub(crate) fn until(self) -> Moment {
+        self.until
+    }
+
+    /// Whether a client's command must wait. If it is the `first` unexecuted command, the session
+    /// is paused, so later commands wait too. An invalid command is refused without waiting.
+    pub(super) fn blocks_command<E>(
+        self,
+        command: &Result<&'static Command, E>,
+        session: &mut Session,
+        first: bool,
+    ) -> bool {
+        let waits = command.as_ref().is_ok_and(|command| self.covers(command, session));
+        if waits && first {
+            session.pause = Pause::UntilUnpaused;
+        }
+        waits
+    }
+
+    /// Whether a native client's request must wait. If so, the session is paused.
+    pub(super) fn blocks_request(self, write: bool, session: &mut Session) -> bool {
+        let waits = self.all || write;
+        if waits {
+            session.pause = Pause::UntilUnpaused;
+        }
+        waits
+    }
+
+    fn covers(self, command: &Command, session: &Session) -> bool {
+        let exec = matches!(command.place, Place::Session(SessionCommand::Exec));
+        let queued = session.transaction.as_ref();
+        self.all
+            || command.is_write()
+            || exec && queued.is_some_and(|t| t.commands.iter().any(|one| one.command.is_write()))
+    }
+}

@@ -1,0 +1,195 @@
+//! Parses RESP commands in place in the inbox, and consumes them once they are executed.
+
+use piccolo_command as command;
+use piccolo_command::Command;
+use piccolo_resp::Args;
+use piccolo_resp::parse::{Limits, Parsed, Parser};
+use piccolo_schema::database::Database;
+use piccolo_store::prefetch;
+
+use super::Clients;
+use super::batch::{BATCH_COMMANDS_MAX, Batch, Item, KeyLocation, Rejection, resolve, shared_slot};
+use super::connection::Connection;
+use super::session::Pause;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+impl Clients {
+    /// Parses a connection's commands into the batch. Returns how many, and whether no more are
+    /// available now.
+    #[inline]
+    pub(crate) fn read_commands(
+        &mut self,
+        slots: &Slots,
+        context: &Context,
+        connection_id: ConnectionId,
+        batch: &mut Batch,
+    ) -> (usize, bool) {
+        let before = batch.items.len();
+        let is_exhausted = self.read_until_full(slots, context, connection_id, batch);
+        let read = batch.items.len() - before;
+        if read > 0 {
+            batch.connections.push((connection_id, batch.items.len()));
+        }
+        (read, is_exhausted)
+    }
+
+    /// Returns whether no more commands are available now.
+    #[inline]
+    fn read_until_full(
+        &mut self,
+        slots: &Slots,
+        context: &Context,
+        connection_id: ConnectionId,
+        batch: &mut Batch,
+    ) -> bool {
+        let (limits, paused) = (context.settings.limits, self.pause);
+        let Some(connection) = self.connections.get_mut(connection_id) else { return true };
+        let Connection { inbox, outbox, session, closing, .. } = connection;
+        if *closing || !session.try_resume() || outbox.is_full() {
+            return true;
+        }
+        let limits = if session.authenticated { limits } else { Limits::BEFORE_AUTH };
+        session.parser.set_limits(limits);
+        let (mut at, len_limit) = (0, batch.len_limit(session.read_ahead));
+        while batch.items.len() < len_limit {
+            let (first, unread) = (batch.spans.len(), inbox.unread());
+            let (parsed, known) = match batch.parse_same_prefix(&session.parser, unread, at) {
+                Some((parsed, command)) => (Ok(parsed), Some(command)),
+                None => (session.parser.next(unread, at, &mut batch.spans), None),
+            };
+            match parsed {
+                Ok(Parsed::Command { end, arguments }) => {
+                    let args = Args::new(unread, &batch.spans[first..first + arguments]);
+                    let command = match known {
+                        Some(command) => command::check_key_length(command, &args),
+                        None => resolve(&mut batch.opening, unread, at, &args),
+                    }
+                    .map_err(|refuse| Box::new(Rejection::Command(refuse)));
+                    if paused
+                        .is_some_and(|paused| paused.blocks_command(&command, session, at == 0))
+                    {
+                        session.parser = Parser::new(limits);
+                        batch.spans.truncate(first);
+                        return at == 0;
+                    }
+                    let key_location = command
+                        .as_ref()
+                        .ok()
+                        .and_then(|row| locate(slots, context, row, session.database, &args));
+                    let item = Item::new(command, first..first + arguments, at..end);
+                    batch.items.push(Item { key_location, ..item });
+                    at = end;
+                }
+                Ok(Parsed::Nothing { end }) => {
+                    batch.items.push(Item::new(Err(Rejection::Blank.into()), 0..0, end..end));
+                    at = end;
+                }
+                Ok(Parsed::Incomplete { .. }) if at > 0 => return true,
+                Ok(Parsed::Incomplete { bytes_wanted }) => {
+                    let bytes = inbox.len() + bytes_wanted;
+                    self.input_limiter.reserve(connection_id, inbox, bytes);
+                    return true;
+                }
+                Ok(Parsed::Rewritten { .. }) | Err(_) if at > 0 => {
+                    // Execute the earlier commands first: one may be AUTH, which changes the
+                    // limits.
+                    session.parser = Parser::new(limits);
+                    return false;
+                }
+                Ok(Parsed::Rewritten { end, command }) => inbox.replace(end, &command),
+                Err(error) => {
+                    let fatal = Rejection::Protocol { error, authenticated: session.authenticated };
+                    batch.items.push(Item::new(Err(fatal.into()), 0..0, at..inbox.len()));
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Lends the inbox of a connection with long commands to the code that executes them. Returns
+    /// the token for [`Self::take_back`].
+    #[cold]
+    pub(crate) fn lend_inbox(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) -> usize {
+        let memory =
+            self.connections.get_mut(connection_id).and_then(|connection| connection.inbox.lend());
+        env.lender.open(memory.unwrap_or_default())
+    }
+
+    #[cold]
+    pub(crate) fn take_back(
+        &mut self,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+        opened: usize,
+    ) {
+        env.lender.close(opened);
+        if let Some(connection) = self.connections.get_mut(connection_id) {
+            connection.inbox.take_back();
+        }
+    }
+
+    /// Consumes a connection's executed commands, up to and including `last`.
+    #[inline]
+    pub(crate) fn consume(
+        &mut self,
+        context: &mut Context,
+        connection_id: ConnectionId,
+        last: &Item,
+    ) {
+        // The command may have closed its own connection.
+        context.slowlog.record_client_command(connection_id);
+        if let Some(connection) = self.connections.get_mut(connection_id) {
+            if connection.inbox.is_long() {
+                self.input_limiter.remove(connection_id);
+            }
+            connection.inbox.consume_command(last.start as usize..last.end as usize);
+            self.connections.mark_dirty(connection_id);
+        }
+    }
+
+    /// Discards the commands parsed after the first `done`; they are parsed again later. The next
+    /// read-ahead is about `done` commands.
+    pub(crate) fn restart_parser(
+        &mut self,
+        context: &Context,
+        connection_id: ConnectionId,
+        done: usize,
+    ) {
+        let limits = context.settings.limits;
+        if let Some(session) = self.connections.session(connection_id) {
+            session.parser = Parser::new(limits);
+            session.read_ahead = done.clamp(1, BATCH_COMMANDS_MAX) as u8;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_paused(&self, connection_id: ConnectionId) -> bool {
+        let Some(connection) = self.connections.get(connection_id) else { return true };
+        // Commands after QUIT are not executed.
+        let session = &connection.session;
+        connection.closing || session.pause != Pause::No
+    }
+}
+
+/// Locates a command's keys, and prefetches the slot's state or its route.
+#[inline]
+fn locate(
+    slots: &Slots,
+    context: &Context,
+    command: &Command,
+    database: Database,
+    args: &Args<'_>,
+) -> Option<KeyLocation> {
+    let (slot, first) = shared_slot(command, database, args)?;
+    let slot_index =
+        context.counters.tally.leads().contains(slot).then(|| slots.slot_index(slot) as u32);
+    match slot_index {
+        Some(slot_index) => slots.local_slots[slot_index as usize].prefetch_self(),
+        None => prefetch(slots.routes.get(slot)),
+    }
+    Some(KeyLocation { slot, slot_index, hash: context.hasher.hash(args.get(first)) })
+}

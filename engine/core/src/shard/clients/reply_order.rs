@@ -1,0 +1,408 @@
+//! Keeps a connection's replies in the order of its commands. A reply that is not known at once
+//! reserves a position here, and all later replies wait for it.
+
+use std::collections::VecDeque;
+
+use piccolo_command::number::CommandNumber;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::Offer;
+use piccolo_schema::time::Moment;
+use piccolo_store::LONG_VALUE_BYTES_MIN;
+
+use crate::shard::context::Context;
+use crate::shard::slots::routes::Destination;
+use crate::shard::task::Task;
+use crate::shard::transport::ConnectionId;
+use crate::shard::transport::outbox::{OUTPUT_BYTES_MAX, Outbox};
+use crate::stats::calls::CallResult;
+use crate::stats::durations::Path;
+
+/// Maximum pending replies per connection. Further commands wait in the inbox.
+pub(super) const PENDING_MAX: usize = 4096;
+
+/// Initial and minimum estimate for the size of a pending reply. A new connection may have 64
+/// commands in flight, and one with short replies [`PENDING_MAX`].
+const REPLY_BYTES_INITIAL: usize = 1 << 20;
+const REPLY_BYTES_MIN: usize = OUTPUT_BYTES_MAX / PENDING_MAX;
+
+/// Maximum bytes of one connection's commands in flight to other shards and nodes, unless a single
+/// command is longer. Each command is kept until it is answered.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+
+/// The queue of one connection's pending replies.
+#[derive(Debug)]
+pub(crate) struct ReplyOrder {
+    pending: VecDeque<QueuedReply>,
+    /// Sequence number of the first pending reply.
+    first: u64,
+    /// Bytes of the queued replies that are ready.
+    ready_bytes: usize,
+    /// Bytes of the commands in flight.
+    in_flight_bytes: usize,
+    /// The slot of each command in flight on a bulk link. Small commands use the other link and
+    /// could overtake them.
+    bulk_slots: Vec<Slot>,
+    /// The size estimate for a pending reply: a decaying maximum of recent replies.
+    reply_bytes_estimate: usize,
+    /// The count of destination changes and finished redirect rounds when the queue was last empty.
+    /// While it is unchanged, a command can overtake another on its slot only if one of the two
+    /// uses a bulk link.
+    pub(crate) reroutings_seen: u64,
+}
+
+/// Identifies the reply to a client of this shard that an answer belongs to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ReplyTo {
+    pub(crate) connection_id: ConnectionId,
+    pub(crate) reply_seq: u64,
+    /// Which of the reply's answers this is, for a task.
+    pub(crate) part: u32,
+}
+
+/// One reply in a connection's queue.
+#[derive(Debug)]
+pub(crate) struct QueuedReply {
+    pub(crate) state: ReplyState,
+    /// Where the command was sent, if it was sent whole.
+    pub(crate) sent: Option<SentCommand>,
+    /// The command was parked, and then sent to another destination than `sent` names.
+    rerouted: bool,
+    /// The client does not want this reply (CLIENT REPLY).
+    pub(crate) mute: bool,
+    /// The command's number and start time, until the call is counted.
+    pub(crate) called: Option<(CommandNumber, Moment)>,
+}
+
+impl QueuedReply {
+    /// A peer's offer of this reply, if any.
+    pub(crate) fn offer(&self) -> Option<Offer> {
+        if let ReplyState::Offered { offer, .. } = self.state { Some(offer) } else { None }
+    }
+
+    pub(super) fn is_unanswered(&self) -> bool {
+        matches!(self.state, ReplyState::Waiting | ReplyState::Offered { .. })
+    }
+
+    /// Counts the command's result and duration, now that its reply is known.
+    pub(super) fn count(&mut self, context: &mut Context, result: CallResult) {
+        let Some((number, at)) = self.called.take() else { return };
+        let path = match self.sent.map(|sent| sent.to) {
+            Some(Destination::Sibling(_)) => Path::Sibling,
+            Some(Destination::Peer(..)) => Path::Forwarded,
+            Some(Destination::Here | Destination::Nowhere) => Path::Local,
+            None => Path::Gathered,
+        };
+        context.counters.calls.count(number, result);
+        let took = context.now.moment.since(at).as_micros() as u64;
+        context.counters.durations[path as usize].add(took, 1);
+    }
+}
+
+/// Where a command was sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct SentCommand {
+    pub(crate) slot: Slot,
+    pub(crate) to: Destination,
+    pub(crate) fence: u32,
+    /// The size of the command, which is kept until it is answered.
+    pub(crate) bytes: usize,
+    /// A sibling answers it without waiting for other nodes.
+    pub(crate) is_quick: bool,
+    pub(crate) write: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum ReplyState {
+    Waiting,
+    /// The reply is long, and a peer holds it under the request's id.
+    Offered {
+        offer: Offer,
+        fetched: bool,
+    },
+    Ready(Vec<u8>),
+    /// A task builds the reply from several answers.
+    Task(Box<Task>),
+}
+
+impl ReplyOrder {
+    pub(super) fn new() -> Self {
+        Self {
+            pending: VecDeque::new(),
+            first: 0,
+            ready_bytes: 0,
+            in_flight_bytes: 0,
+            bulk_slots: Vec::new(),
+            reply_bytes_estimate: REPLY_BYTES_INITIAL,
+            reroutings_seen: 0,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(super) fn is_first(&self, reply_seq: u64) -> bool {
+        reply_seq == self.first
+    }
+
+    /// Whether a sibling will give the next reply without waiting for other nodes.
+    #[inline]
+    pub(super) fn next_comes_soon(&self) -> bool {
+        let next = self.pending.front().filter(|next| matches!(next.state, ReplyState::Waiting));
+        next.is_some_and(|next| next.sent.is_some_and(|sent| sent.is_quick))
+    }
+
+    /// The replies that peers have offered.
+    pub(super) fn offers(&self) -> impl Iterator<Item = Offer> {
+        self.pending.iter().filter_map(QueuedReply::offer)
+    }
+
+    /// Appends a pending reply and returns its sequence number.
+    pub(crate) fn push(&mut self, state: ReplyState, sent: Option<SentCommand>, mute: bool) -> u64 {
+        self.in_flight_bytes += sent.map_or(0, |sent| sent.bytes);
+        self.bulk_slots.extend(sent.filter(|sent| sent.to.is_bulk()).map(|sent| sent.slot));
+        self.pending.push_back(QueuedReply { state, sent, rerouted: false, mute, called: None });
+        self.first + self.pending.len() as u64 - 1
+    }
+
+    /// Removes all pending replies and returns them with their sequence numbers.
+    pub(super) fn take_pending(&mut self) -> impl Iterator<Item = (u64, ReplyState)> + use<> {
+        let pending = std::mem::take(&mut self.pending);
+        (self.first..).zip(pending.into_iter().map(|pending| pending.state))
+    }
+
+    pub(super) fn pending(&mut self, reply_seq: u64) -> Option<&mut QueuedReply> {
+        let index = reply_seq.checked_sub(self.first)?;
+        self.pending.get_mut(usize::try_from(index).ok()?)
+    }
+
+    /// Records that the command of a reply was parked and is now sent to `to`.
+    pub(super) fn note_resent(&mut self, reply_seq: u64, to: Destination) {
+        if let Some(pending) = self.pending(reply_seq) {
+            pending.rerouted = pending.sent.is_some_and(|sent| sent.to != to);
+        }
+    }
+
+    /// Whether one more command may be sent while `unsent` bytes wait for the client
+    /// (backpressure). Reply sizes are estimated in advance, because the reply to a sent command
+    /// cannot be refused. `shard_is_full`: the shard's limit on requests in flight is reached.
+    pub(super) fn has_capacity(&self, unsent: usize, shard_is_full: bool) -> bool {
+        let in_flight = self.pending.len();
+        let expected =
+            unsent + self.ready_bytes + in_flight.saturating_mul(self.reply_bytes_estimate);
+        let small = self.in_flight_bytes <= IN_FLIGHT_BYTES_MAX && expected <= OUTPUT_BYTES_MAX;
+        in_flight == 0 || (in_flight < PENDING_MAX && small && !shard_is_full)
+    }
+
+    /// Bytes of ready replies that wait behind a pending one.
+    pub(crate) fn ready_bytes(&self) -> usize {
+        self.ready_bytes
+    }
+
+    /// Number of ready replies that wait behind a pending one.
+    pub(crate) fn replies_ready(&self) -> usize {
+        self.pending.iter().filter(|pending| matches!(pending.state, ReplyState::Ready(_))).count()
+    }
+
+    /// Pops the next reply, which has arrived with `bytes`. Returns whether the client wants it.
+    pub(super) fn pop_next(&mut self, bytes: usize) -> bool {
+        self.update_estimate(bytes);
+        let Some(QueuedReply { sent, mute, .. }) = self.pending.pop_front() else { return false };
+        self.first += 1;
+        self.remove_in_flight(sent);
+        !mute
+    }
+
+    /// Stores the reply with this sequence number.
+    pub(super) fn make_ready(&mut self, reply_seq: u64, reply: Vec<u8>) {
+        self.update_estimate(reply.len());
+        let bytes = reply.len();
+        if let Some(pending) = self.pending(reply_seq) {
+            pending.state = ReplyState::Ready(reply);
+            let sent = pending.sent;
+            self.ready_bytes += bytes;
+            self.remove_in_flight(sent);
+        }
+    }
+
+    /// Records that a peer has offered a reply. Returns whether the reply stays at the peer until
+    /// it is next.
+    pub(crate) fn offered(&mut self, reply_seq: u64, offer: Offer) -> bool {
+        self.update_estimate(offer.bytes as usize);
+        let Some(pending) = self.pending(reply_seq).filter(|pending| pending.is_unanswered())
+        else {
+            // The answer is one of several for a task.
+            return false;
+        };
+        pending.state = ReplyState::Offered { offer, fetched: false };
+        true
+    }
+
+    /// Whether a later command on the slot is a write or has already been executed.
+    pub(crate) fn has_moved_on(&self, reply_seq: u64, slot: Slot) -> bool {
+        let mut later = self.pending.iter().skip((reply_seq + 1 - self.first) as usize);
+        later.any(|pending| {
+            let done = !matches!(pending.state, ReplyState::Waiting);
+            pending.sent.is_some_and(|sent| sent.slot == slot && (sent.write || done))
+        })
+    }
+
+    /// The request id of the next reply, if a peer has offered it and it is not being fetched.
+    pub(super) fn next_offer(&self) -> Option<u64> {
+        match self.pending.front()?.state {
+            ReplyState::Offered { offer, fetched: false } => Some(offer.id),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::next_offer`], and marks the reply as being fetched.
+    pub(super) fn take_offer(&mut self) -> Option<u64> {
+        let id = self.next_offer()?;
+        if let ReplyState::Offered { fetched, .. } = &mut self.pending.front_mut()?.state {
+            *fetched = true;
+        }
+        Some(id)
+    }
+
+    /// Bytes of the next replies that peers hold until the client has read the earlier ones.
+    pub(super) fn offered_bytes(&self) -> usize {
+        let offers = self.pending.iter().map_while(QueuedReply::offer);
+        offers.map(|offer| offer.bytes as usize).sum()
+    }
+
+    /// A long reply raises the estimate at once, which then decays over a few hundred short ones.
+    fn update_estimate(&mut self, bytes: usize) {
+        let decayed = self.reply_bytes_estimate - self.reply_bytes_estimate / 64;
+        self.reply_bytes_estimate = decayed.max(bytes).max(REPLY_BYTES_MIN);
+    }
+
+    /// Removes an answered command from the in-flight accounting.
+    fn remove_in_flight(&mut self, sent: Option<SentCommand>) {
+        self.in_flight_bytes -= sent.map_or(0, |sent| sent.bytes);
+        if let Some(SentCommand { slot, .. }) = sent.filter(|sent| sent.to.is_bulk())
+            && let Some(index) = self.bulk_slots.iter().position(|other| *other == slot)
+        {
+            self.bulk_slots.swap_remove(index);
+        }
+    }
+
+    /// Appends a ready reply behind the pending ones.
+    pub(super) fn push_ready(&mut self, reply: &[u8]) {
+        self.ready_bytes += reply.len();
+        if let Some(QueuedReply { state: ReplyState::Ready(bytes), mute: false, .. }) =
+            self.pending.back_mut()
+        {
+            bytes.extend_from_slice(reply);
+        } else {
+            self.push(ReplyState::Ready(reply.to_vec()), None, false);
+        }
+    }
+
+    /// Moves the replies that are next and ready to `out`. Long ones are not copied.
+    pub(crate) fn flush_ready(&mut self, out: &mut Outbox) {
+        while let Some((bytes, mute)) = self.pop_ready() {
+            if mute {
+                continue;
+            }
+            if bytes.len() >= LONG_VALUE_BYTES_MIN {
+                out.push_shared(bytes.into());
+            } else {
+                out.bytes.extend_from_slice(&bytes);
+            }
+        }
+    }
+
+    /// Pops the next reply if it is ready, with whether it is muted.
+    pub(crate) fn pop_ready(&mut self) -> Option<(Vec<u8>, bool)> {
+        self.pending.front().filter(|pending| matches!(pending.state, ReplyState::Ready(_)))?;
+        let QueuedReply { state: ReplyState::Ready(bytes), mute, .. } = self.pending.pop_front()?
+        else {
+            return None;
+        };
+        self.ready_bytes -= bytes.len();
+        self.first += 1;
+        Some((bytes, mute))
+    }
+
+    /// Whether `sent` could overtake an unanswered command on its slot: one that went to another
+    /// destination or on another link, or was sent before a redirect.
+    pub(super) fn overtakes(&self, sent: &SentCommand, reroutings: u64) -> bool {
+        if self.pending.is_empty() {
+            return false;
+        }
+        if self.reroutings_seen == reroutings && !sent.to.is_bulk() {
+            return self.bulk_slots.contains(&sent.slot);
+        }
+        self.pending.iter().any(|pending| {
+            pending.is_unanswered()
+                && pending.sent.is_some_and(|before| {
+                    let went_elsewhere = before.to != sent.to || pending.rerouted;
+                    before.slot == sent.slot && (went_elsewhere || before.fence != sent.fence)
+                })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_ring::group::Lane;
+    use piccolo_schema::ids::NodeId;
+
+    use super::*;
+
+    fn sent(slot: u16, lane: Lane) -> SentCommand {
+        let to = Destination::Peer(NodeId(2), lane);
+        SentCommand {
+            slot: Slot::of_hash(slot),
+            to,
+            fence: 0,
+            bytes: 1,
+            is_quick: false,
+            write: false,
+        }
+    }
+
+    /// The two links to a node are not ordered relative to each other. Commands on a slot must stay
+    /// in order, whichever of the two is the large one and whatever the routes are.
+    #[test]
+    fn neither_of_a_large_and_a_small_command_of_a_slot_overtakes_the_other() {
+        for (first, second) in [(Lane::Bulk, Lane::Ordinary), (Lane::Ordinary, Lane::Bulk)] {
+            let mut order = ReplyOrder::new();
+            let reroutings = order.reroutings_seen;
+            let reply_seq = order.push(ReplyState::Waiting, Some(sent(7, first)), false);
+            assert!(order.overtakes(&sent(7, second), reroutings), "{second:?} after {first:?}");
+            assert!(!order.overtakes(&sent(7, first), reroutings), "one link keeps its order");
+            assert!(!order.overtakes(&sent(8, second), reroutings), "slots have no mutual order");
+            order.push(ReplyState::Waiting, Some(sent(8, Lane::Ordinary)), false);
+            order.make_ready(reply_seq, b"+OK\r\n".to_vec());
+            assert!(!order.overtakes(&sent(7, second), reroutings), "it has been answered");
+        }
+    }
+
+    /// Otherwise a read that is lost and retried might see the effect of a later command.
+    #[test]
+    fn a_client_has_moved_on_after_a_later_write_or_executed_command_on_the_slot() {
+        let mut order = ReplyOrder::new();
+        let mut send = |slot, write| {
+            let sent = SentCommand { write, ..sent(slot, Lane::Ordinary) };
+            let reply_seq = order.push(ReplyState::Waiting, Some(sent), false);
+            (reply_seq, [7, 8].map(|slot| order.has_moved_on(0, Slot::of_hash(slot))))
+        };
+        assert_eq!(send(7, true), (0, [false; 2]), "itself");
+        assert_eq!(send(7, false), (1, [false; 2]), "a read that waits");
+        assert_eq!(send(8, true), (2, [false, true]));
+        let offer = Offer { id: 5, bytes: 300_000 };
+        assert!(order.offered(1, offer));
+        assert!(order.has_moved_on(0, Slot::of_hash(7)), "a read that is done");
+        assert_eq!((order.next_offer(), order.offered_bytes()), (None, 0), "it is not next");
+        assert!(order.offered(0, offer));
+        assert_eq!((order.next_offer(), order.offered_bytes()), (Some(5), 600_000));
+        assert_eq!([order.take_offer(), order.take_offer()], [Some(5), None]);
+    }
+}

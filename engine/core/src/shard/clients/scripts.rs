@@ -1,0 +1,256 @@
+//! Routes scripts (EVAL, EVALSHA) to their slots, and implements the SCRIPT command.
+//!
+//! The client's shard resolves script names and always sends the text to the leader. So even a new
+//! leader never lacks a script, and no second attempt is needed, which a later command could
+//! overtake.
+
+use std::sync::Arc;
+
+use piccolo_command::databases::SEVERAL_SLOTS;
+use piccolo_command::script::cache::ScriptSha;
+use piccolo_command::script::{ScriptLimits, declared_keys};
+use piccolo_command::sweep_options::check_flush_mode;
+use piccolo_command::{ScriptCommand, ScriptGivenBy};
+use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
+
+use super::Clients;
+use super::invocation::{DispatchResult, Invocation};
+use super::moved::CROSS_SLOT;
+use super::session::ListenerKind;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::slots::Slots;
+use crate::shard::task::{ScriptTexts, Sweep, SweepKind, Task, TextOperation};
+
+const UNKNOWN: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
+impl Clients {
+    /// Dispatches EVAL, EVALSHA and their read-only variants.
+    pub(super) fn dispatch_script(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        given: ScriptGivenBy,
+    ) -> DispatchResult {
+        if self.try_fast_script(slots, env, call, given).is_some() {
+            return DispatchResult::Taken;
+        }
+        let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
+        let taken = match given {
+            ScriptGivenBy::Text => cache_script(slots, env, word)
+                .and_then(|()| self.route_script(slots, env, call, word)),
+            ScriptGivenBy::Name => self.dispatch_evalsha(slots, env, call),
+        };
+        taken.unwrap_or_else(|text| {
+            self.reply_or_queue(slots, &env.context, call, |reply| reply.error(&text))
+        })
+    }
+
+    /// The fast path: a cached script on a slot whose writes can take the fast path.
+    fn try_fast_script(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        given: ScriptGivenBy,
+    ) -> Option<()> {
+        let context = &env.context;
+        let session = self
+            .connections
+            .session(call.connection_id)
+            .filter(|session| session.allows_fast_path())?;
+        let slot = call.slot.filter(|_| !context.is_full() && !slots.is_turn_budget_exhausted())?;
+        let (database, word, texts) = (session.database, call.args.get(1), &slots.scripts.cache);
+        let text = match given {
+            ScriptGivenBy::Text => texts.find(word)?.clone(),
+            ScriptGivenBy::Name => texts.get(&ScriptSha::parse(word)?)?.clone(),
+        };
+        let slot_index = slots.fast_path_index(context, slot, database, true)?;
+        session.has_looked_up_script = false;
+        let terms = ScriptLimits {
+            slot: Some(slot),
+            only_reads: !call.command.is_write(),
+            oom_error: None,
+        };
+        self.send_reply(call.connection_id, |reply| {
+            slots.run_fast_path_script(env, slot_index, &text, &call.args, terms, reply);
+        });
+        Some(())
+    }
+
+    fn dispatch_evalsha(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+    ) -> Result<DispatchResult, String> {
+        let name = ScriptSha::parse(call.args.get(1)).ok_or(UNKNOWN)?;
+        let Some(session) = self.connections.session(call.connection_id) else {
+            return Ok(DispatchResult::Taken);
+        };
+        let was_looked_up = std::mem::take(&mut session.has_looked_up_script);
+        if let Some(text) = slots.scripts.cache.get(&name).cloned() {
+            let body = &with_text(call, &text);
+            return self.route_script(slots, env, &Invocation { body, ..*call }, &text);
+        }
+        if was_looked_up {
+            return Err(UNKNOWN.to_owned());
+        }
+        // The command is counted when it is parsed again.
+        (session.running_command, session.has_looked_up_script) =
+            (None, session.replies.is_empty());
+        let fetch = || Task::ScriptTexts(ScriptTexts::new(TextOperation::Fetch(name, None)));
+        self.begin_task(&mut env.context, call.connection_id, fetch);
+        Ok(DispatchResult::Waits)
+    }
+
+    /// Finds the slot of a script whose text is in its body, and sends it there or queues it.
+    fn route_script(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        text: &[u8],
+    ) -> Result<DispatchResult, String> {
+        let Some(session) = self.connections.session(call.connection_id) else {
+            return Ok(DispatchResult::Taken);
+        };
+        let (mut listener_kind, database) = (session.listener_kind, session.next_database());
+        let keys = declared_keys(call.args.get(2), call.args.len())?;
+        let (mut slot, mut answer) = (database.slot(), Vec::new());
+        if !keys.is_empty() {
+            let cross_slot_error =
+                if listener_kind == ListenerKind::Cluster { CROSS_SLOT } else { SEVERAL_SLOTS };
+            slot = Some(call.slot_of(keys, database).ok_or(cross_slot_error)?);
+        } else if slot.is_none() && slots.is_turn_budget_exhausted() {
+            self.connections.mark_ready(call.connection_id);
+            return Ok(DispatchResult::Waits);
+        } else if slot.is_none() {
+            let (only_reads, reply) =
+                (!call.command.is_write(), &mut Reply::new(&mut answer, session.resp3));
+            slot = slots.run_to_first_key(&mut env.context, text, &call.args, only_reads, reply);
+            // The client named no key, so it cannot follow a MOVED error: forward the script
+            // instead.
+            listener_kind = ListenerKind::Client;
+        }
+        let call = &Invocation { slot, ..*call };
+        Ok(if slot.is_none() || session.transaction.is_some() {
+            self.reply_or_queue(slots, &env.context, call, |reply| reply.raw(&answer))
+        } else {
+            self.route(slots, env, call, listener_kind, database)
+        })
+    }
+
+    /// Sends a reply that is known locally: now, or with EXEC inside a transaction.
+    fn reply_or_queue(
+        &mut self,
+        slots: &Slots,
+        context: &Context,
+        call: &Invocation<'_>,
+        write: impl FnOnce(&mut Reply<'_>),
+    ) -> DispatchResult {
+        let Some(session) = self
+            .connections
+            .session(call.connection_id)
+            .filter(|session| session.transaction.is_some())
+        else {
+            self.send_reply(call.connection_id, write);
+            return DispatchResult::Taken;
+        };
+        let mut reply = Vec::new();
+        write(&mut Reply::new(&mut reply, session.resp3));
+        self.queue(slots, context, call, reply)
+    }
+
+    /// SCRIPT. Inside a transaction no slot is queried, because that would break its atomicity.
+    pub(super) fn dispatch_script_command(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        which: ScriptCommand,
+    ) -> DispatchResult {
+        let Invocation { connection_id, args, .. } = *call;
+        let operation = match which {
+            ScriptCommand::Flush => return self.flush_scripts(slots, env, call),
+            ScriptCommand::Kill => {
+                return self
+                    .reply_or_queue(slots, &env.context, call, |reply| kill(&env.context, reply));
+            }
+            ScriptCommand::Load => cache_script(slots, env, args.get(2))
+                .map(|()| TextOperation::Load(ScriptSha::of(args.get(2)), args.get(2).into())),
+            ScriptCommand::Exists => {
+                let known = args.iter().skip(2).map(|word| match ScriptSha::parse(word) {
+                    Some(name) if slots.scripts.cache.get(&name).is_some() => (true, None),
+                    name => (false, name),
+                });
+                Ok(TextOperation::Exists(known.collect()))
+            }
+        };
+        let is_queued = self
+            .connections
+            .session(connection_id)
+            .is_some_and(|session| session.transaction.is_some());
+        match operation {
+            Err(text) => self.reply_or_queue(slots, &env.context, call, |reply| reply.error(&text)),
+            Ok(operation) if is_queued => {
+                self.reply_or_queue(slots, &env.context, call, |reply| operation.write(reply))
+            }
+            Ok(operation) => {
+                DispatchResult::of(self.begin_task(&mut env.context, connection_id, || {
+                    Task::ScriptTexts(ScriptTexts::new(operation))
+                }))
+            }
+        }
+    }
+
+    /// SCRIPT FLUSH. The shards of other nodes clear their caches when they empty a slot.
+    fn flush_scripts(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+    ) -> DispatchResult {
+        if check_flush_mode(&call.args, 2).is_err() {
+            return self
+                .deny(call.connection_id, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+        }
+        slots.scripts.flush_cache();
+        env.mesh.broadcast(&ShardRequest::ClearScripts);
+        let sweep = || Task::Sweep(Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None));
+        DispatchResult::of(self.begin_task(&mut env.context, call.connection_id, sweep))
+    }
+}
+
+/// Caches a script on all shards of this node, if it compiles.
+fn cache_script(slots: &mut Slots, env: &mut ShardEnv, text: &[u8]) -> Result<(), String> {
+    if slots.scripts.cache.find(text).is_none() {
+        slots.scripts.check(text)?;
+        let (name, text) = (ScriptSha::of(text), Arc::from(text));
+        slots.scripts.cache_script(name, &text);
+        env.mesh.broadcast(&ShardRequest::CacheScript(name, text));
+    }
+    Ok(())
+}
+
+/// The EVAL that an EVALSHA stands for.
+fn with_text(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
+    let mut body = Vec::with_capacity(call.body.len() + text.len());
+    let mut words = Reply::new(&mut body, false);
+    words.array(call.args.len());
+    words.bulk(if call.command.is_write() { b"EVAL" } else { b"EVAL_RO" });
+    words.bulk(text);
+    call.args.iter().skip(2).for_each(|word| words.bulk(word));
+    body
+}
+
+fn kill(context: &Context, reply: &mut Reply<'_>) {
+    if context.shared.iter().filter(|shared| shared.scripts.kill()).count() > 0 {
+        reply.ok();
+    } else {
+        reply.error("NOTBUSY No scripts in execution right now.");
+    }
+}

@@ -1,0 +1,42 @@
+//! SELECT: the database of a connection.
+
+use piccolo_command::databases;
+use piccolo_schema::database::Database;
+
+use super::Clients;
+use super::session::{ListenerKind, Pause};
+use crate::shard::context::Context;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::transport::ConnectionId;
+
+/// The database that SELECT names, or why a client on this port cannot use it.
+pub(crate) fn selectable_database(
+    context: &Context,
+    listener_kind: ListenerKind,
+    word: &[u8],
+) -> Result<Database, String> {
+    let database = databases::parse(word)?;
+    if listener_kind == ListenerKind::Cluster && database.slot().is_some() {
+        let own = context.members.node(context.me);
+        let address = own.map(|node| format!(", {}", node.client)).unwrap_or_default();
+        let why = "single-slot databases (16 to 31) need the client port";
+        return Err(format!("ERR DB index is out of range: {why}{address}"));
+    }
+    if database != Database::FIRST && !context.members.all_support_databases() {
+        return Err(ClusterError::OldMember.to_string());
+    }
+    Ok(database)
+}
+
+impl Clients {
+    /// Switches a connection to another database.
+    pub(crate) fn select(&mut self, connection_id: ConnectionId, database: Database) {
+        let Some(session) = self.connections.session(connection_id) else { return };
+        if std::mem::replace(&mut session.database, database).slot() != database.slot() {
+            // Commands that were read ahead now map to other slots. This pause ends at once, but
+            // makes them be parsed again.
+            session.pause = Pause::UntilAtMost(usize::MAX);
+            self.connections.mark_ready(connection_id);
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! The session: a client's settings and the state of its connection.
+
+use std::net::SocketAddr;
+
+use piccolo_command::ResolveError;
+use piccolo_command::number::CommandNumber;
+use piccolo_command::run::execabort_error;
+use piccolo_resp::parse::Parser;
+use piccolo_schema::database::Database;
+use piccolo_schema::kv::PREFACE;
+use piccolo_schema::time::Moment;
+
+use super::batch::{BATCH_COMMANDS_MAX, Rejection};
+use super::native::state::NativeSession;
+use super::reply_order::ReplyOrder;
+use crate::shard::context::settings::Settings;
+use crate::shard::task::{Transaction, WatchList};
+use crate::stats::calls::CallResult;
+
+/// The port on which a client connected, which decides how the node behaves towards it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ListenerKind {
+    /// The client port: like one standalone Redis that serves every key of the cluster.
+    Client,
+    /// The cluster port: like a Redis Cluster node. Keys led elsewhere are answered with MOVED, and
+    /// commands without a key apply to this node.
+    Cluster,
+}
+
+/// A client that has just connected.
+#[derive(Clone, Copy, Debug)]
+pub struct NewClient {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// The local address that it connected to.
+    pub local: SocketAddr,
+    /// The kind of listener (port) that accepted it.
+    pub door: ListenerKind,
+    /// The socket's file descriptor.
+    pub descriptor: i32,
+}
+
+/// The mode set by CLIENT REPLY.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum ReplyMode {
+    #[default]
+    On,
+    Off,
+    /// The next command gets no reply.
+    Skip,
+    /// The current command gets no reply; the next one does.
+    Skipping,
+}
+
+/// Why a connection's commands are not being executed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Pause {
+    #[default]
+    No,
+    /// Until all pending replies have arrived.
+    UntilAnswered,
+    /// Until at most this many commands are unanswered.
+    UntilAtMost(usize),
+    /// Until CLIENT PAUSE, or a write pause for the WAL, is over.
+    UntilUnpaused,
+}
+
+/// The state of one client.
+#[derive(Debug)]
+pub(crate) struct Session {
+    pub(crate) id: u64,
+    pub(crate) address: SocketAddr,
+    /// The local address that the client connected to.
+    pub(crate) local: SocketAddr,
+    /// The socket's file descriptor.
+    pub(crate) descriptor: i32,
+    pub(crate) listener_kind: ListenerKind,
+    pub(crate) name: Vec<u8>,
+    pub(crate) library: (Vec<u8>, Vec<u8>),
+    pub(crate) resp3: bool,
+    pub(crate) database: Database,
+    /// The text for the next EVALSHA has already been looked up in the cluster.
+    pub(super) has_looked_up_script: bool,
+    pub(crate) authenticated: bool,
+    pub(crate) parser: Parser,
+    /// Maximum commands parsed at once. Commands after one that must wait are parsed again later,
+    /// so this shrinks when that happens.
+    pub(crate) read_ahead: u8,
+    /// The first byte has arrived, so the protocol is known.
+    is_protocol_known: bool,
+    /// Set if the client speaks the native protocol.
+    pub(crate) native: Option<Box<NativeSession>>,
+    pub(crate) reply_mode: ReplyMode,
+    pub(crate) transaction: Option<Transaction>,
+    pub(crate) watched: WatchList,
+    pub(crate) pause: Pause,
+    pub(crate) opened: Moment,
+    pub(crate) active: Moment,
+    pub(crate) last_command: &'static str,
+    /// Size of the console command that is running; zero if none is.
+    pub(crate) console_command_bytes: usize,
+    /// The number of the running command, until it is counted or moved to its pending reply.
+    pub(crate) running_command: Option<CommandNumber>,
+    /// The result of the last immediate reply.
+    pub(crate) last_result: CallResult,
+    /// Since when the client has read nothing although its output is over the limit.
+    pub(crate) stuck_since: Option<Moment>,
+    pub(crate) replies: ReplyOrder,
+}
+
+impl Session {
+    pub(crate) fn new(id: u64, new_client: NewClient, settings: &Settings, now: Moment) -> Self {
+        let NewClient { address, local, door: listener_kind, descriptor } = new_client;
+        Self {
+            id,
+            address,
+            local,
+            descriptor,
+            listener_kind,
+            name: Vec::new(),
+            library: (Vec::new(), Vec::new()),
+            resp3: false,
+            database: Database::FIRST,
+            has_looked_up_script: false,
+            authenticated: settings.password.is_none(),
+            parser: Parser::new(settings.limits),
+            read_ahead: BATCH_COMMANDS_MAX as u8,
+            is_protocol_known: false,
+            native: None,
+            reply_mode: ReplyMode::On,
+            transaction: None,
+            watched: WatchList::default(),
+            pause: Pause::No,
+            opened: now,
+            active: now,
+            last_command: "",
+            console_command_bytes: 0,
+            running_command: None,
+            last_result: CallResult::Ok,
+            stuck_since: None,
+            replies: ReplyOrder::new(),
+        }
+    }
+
+    /// Doubles the read-ahead after a command that did not have to wait.
+    #[inline]
+    pub(super) fn grow_read_ahead(&mut self) {
+        if self.read_ahead < BATCH_COMMANDS_MAX as u8 {
+            self.read_ahead *= 2;
+        }
+    }
+
+    /// Whether the client speaks the native protocol, detected from its first byte. That protocol
+    /// shares the client port.
+    #[inline]
+    pub(crate) fn is_native(&mut self, unread: &[u8]) -> bool {
+        if let (false, Some(first)) = (self.is_protocol_known, unread.first()) {
+            self.is_protocol_known = true;
+            let native = self.listener_kind == ListenerKind::Client && *first == PREFACE[0];
+            self.native = native.then(Box::default);
+        }
+        self.native.is_some()
+    }
+
+    /// Whether a reply can go directly to the outbox when it arrives.
+    pub(super) fn is_next(&self, reply_seq: u64) -> bool {
+        self.replies.is_first(reply_seq) && self.native.is_none()
+    }
+
+    /// Whether commands may execute. Clears a pause that is over.
+    pub(super) fn try_resume(&mut self) -> bool {
+        let over = match self.pause {
+            Pause::No => true,
+            Pause::UntilAnswered => self.replies.is_empty(),
+            Pause::UntilAtMost(count) => self.replies.len() <= count,
+            Pause::UntilUnpaused => false,
+        };
+        if over {
+            self.pause = Pause::No;
+        }
+        over
+    }
+
+    /// The database of its next command, which may be queued behind a SELECT.
+    pub(super) fn next_database(&self) -> Database {
+        self.transaction.as_ref().and_then(|queued| queued.selected).unwrap_or(self.database)
+    }
+
+    /// Clears the state that RESET clears.
+    pub(crate) fn reset(&mut self) {
+        self.name.clear();
+        self.resp3 = false;
+        self.authenticated = false;
+        self.transaction = None;
+        self.watched = WatchList::default();
+    }
+
+    /// Whether the fast path is allowed: the client is authenticated, has no pending reply or open
+    /// transaction, and wants replies.
+    #[inline]
+    pub(super) fn allows_fast_path(&self) -> bool {
+        self.authenticated
+            && self.replies.is_empty()
+            && self.transaction.is_none()
+            && self.reply_mode == ReplyMode::On
+    }
+
+    /// Whether no reply is pending. In either case, pauses the commands after the current one until
+    /// no reply is pending.
+    pub(crate) fn pause_until_answered(&mut self) -> bool {
+        self.pause = Pause::UntilAnswered;
+        self.replies.is_empty()
+    }
+
+    /// Whether there is [capacity](ReplyOrder::has_capacity) for one more command. If not, the
+    /// connection pauses until half of its pending replies have arrived.
+    pub(super) fn admits(&mut self, unsent: usize, shard_is_full: bool) -> bool {
+        let has_capacity = self.replies.has_capacity(unsent, shard_is_full);
+        if !has_capacity {
+            self.pause = Pause::UntilAtMost(self.replies.len() / 2);
+        }
+        has_capacity
+    }
+
+    /// CLIENT REPLY SKIP covers exactly the next command, whatever its result.
+    pub(super) fn end_skip(&mut self) {
+        self.reply_mode = match self.reply_mode {
+            ReplyMode::Skip => ReplyMode::Skipping,
+            ReplyMode::Skipping => ReplyMode::On,
+            mode => mode,
+        };
+    }
+
+    /// Handles a malformed command and returns the error text. An open transaction will fail; a
+    /// malformed EXEC discards it at once.
+    pub(crate) fn refuse(&mut self, rejection: &Rejection) -> String {
+        let text = rejection.to_string();
+        if matches!(rejection, Rejection::Command(ResolveError::Arity("exec"))) {
+            (self.transaction, self.watched) = (None, WatchList::default());
+            return execabort_error(text.trim_start_matches("ERR "));
+        }
+        if let Some(transaction) = &mut self.transaction {
+            transaction.failed = true;
+        }
+        text
+    }
+}
+
+/// Whether a client name is valid. It must fit into a line of CLIENT LIST.
+pub(crate) fn is_valid_name(name: &[u8]) -> bool {
+    name.iter().all(|byte| (b'!'..=b'~').contains(byte))
+}

@@ -1,0 +1,40 @@
+//! Commands about a connection, this node and the cluster, such as CLIENT, CONFIG, INFO, CLUSTER
+//! and MULTI. The connection's own shard answers them; commands on keys are in
+//! [`command`](piccolo_command).
+
+mod client;
+mod client_list;
+mod cluster;
+mod config;
+pub(crate) mod dispatch;
+mod hello;
+mod info;
+mod keyspace;
+mod latency;
+mod packing;
+mod persistence;
+mod shard_requests;
+mod shutdown;
+mod slowlog;
+mod stateless;
+mod topology;
+mod transaction;
+
+use crate::shard::mesh::shard_request::StatsBaseline;
+pub(crate) use persistence::last_save;
+use topology::TopologyCache;
+
+/// A shard's state for these commands.
+#[derive(Debug, Default)]
+pub(crate) struct Console {
+    topology: TopologyCache,
+    /// The values that INFO subtracts from the node's counters.
+    baseline: StatsBaseline,
+}
+
+impl Console {
+    /// Invalidates the cached topology replies.
+    pub(crate) fn members_changed(&mut self) {
+        self.topology = TopologyCache::default();
+    }
+}

@@ -1,0 +1,239 @@
+//! The CLIENT command.
+
+use std::time::Duration;
+
+use piccolo_resp::{Args, number};
+use piccolo_schema::time::Moment;
+
+use super::client_list::own_line;
+use super::dispatch::ConsoleCall;
+use crate::shard::clients::pause::PAUSE_MILLIS_MAX;
+use crate::shard::clients::session::{ReplyMode, is_valid_name};
+use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
+use crate::shard::task::ReplyFormat;
+
+/// A parsed CLIENT command.
+enum ClientCommand {
+    /// About the calling connection.
+    Own(Own),
+    /// About all connections of the node.
+    AllShards(ShardRequest, ReplyFormat),
+}
+
+/// A subcommand about the calling connection.
+enum Own {
+    Id,
+    Name,
+    SetName(Vec<u8>),
+    SetLibrary(Option<Vec<u8>>, Option<Vec<u8>>),
+    Info,
+    Reply(ReplyMode),
+    FixedInteger(i64),
+    FixedOk,
+}
+pub(super) const BAD_NAME: &str =
+    "ERR Client names cannot contain spaces, newlines or special characters.";
+
+impl ConsoleCall<'_> {
+    pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
+        match parse(args, self.env.context.now.moment) {
+            Ok(ClientCommand::Own(own)) => self.client_own(own),
+            Ok(ClientCommand::AllShards(mut request, format)) => {
+                let own =
+                    self.clients.connections.session(self.connection_id).map(|session| session.id);
+                if let (ShardRequest::KillClients(filter), ReplyFormat::Count) =
+                    (&mut request, format)
+                {
+                    // Only the old form, with just an address, may close the caller's connection by
+                    // default.
+                    filter.skip_id = filter.skip_id.or(own);
+                }
+                return self.broadcast(&request, format);
+            }
+            Err(text) => self.send_error(&text),
+        }
+        true
+    }
+
+    fn client_own(&mut self, own: Own) {
+        let now = self.env.context.now.moment;
+        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
+        match own {
+            Own::FixedInteger(number) => self.send_reply(|reply| reply.integer(number)),
+            Own::FixedOk => self.send_ok(),
+            Own::Id => {
+                let id = session.id;
+                self.send_reply(|reply| reply.integer(id as i64));
+            }
+            Own::Name => {
+                let name = session.name.clone();
+                self.send_reply(|reply| match &name[..] {
+                    b"" => reply.null(),
+                    name => reply.bulk(name),
+                });
+            }
+            Own::SetName(name) => {
+                session.name = name;
+                self.send_ok();
+            }
+            Own::SetLibrary(name, version) => {
+                session.library.0 = name.unwrap_or(std::mem::take(&mut session.library.0));
+                session.library.1 = version.unwrap_or(std::mem::take(&mut session.library.1));
+                self.send_ok();
+            }
+            Own::Info => {
+                let line = own_line(session, now);
+                self.send_reply(|reply| reply.verbatim(*b"txt", &line));
+            }
+            Own::Reply(ReplyMode::Skip) if session.reply_mode == ReplyMode::Off => {}
+            Own::Reply(mode) => {
+                session.reply_mode = mode;
+                if mode == ReplyMode::On {
+                    self.send_ok();
+                }
+            }
+        }
+    }
+}
+
+fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
+    let sub = args.get(1).to_ascii_lowercase();
+    let value = |index: usize| args.get(index).to_vec();
+    Ok(match (&sub[..], args.len()) {
+        (b"id", 2) => ClientCommand::Own(Own::Id),
+        (b"getname", 2) => ClientCommand::Own(Own::Name),
+        (b"info", 2) => ClientCommand::Own(Own::Info),
+        (b"setname", 3) if is_valid_name(args.get(2)) => ClientCommand::Own(Own::SetName(value(2))),
+        (b"setname", 3) => return Err(BAD_NAME.into()),
+        (b"setinfo", 4) => ClientCommand::Own(set_info(args.get(2), args.get(3))?),
+        (b"reply", 3) => {
+            ClientCommand::Own(Own::Reply(match &args.get(2).to_ascii_lowercase()[..] {
+                b"on" => ReplyMode::On,
+                b"off" => ReplyMode::Off,
+                b"skip" => ReplyMode::Skip,
+                _ => return Err("ERR syntax error".into()),
+            }))
+        }
+        (b"list", 2) => {
+            ClientCommand::AllShards(ShardRequest::ListClients(None), ReplyFormat::Text)
+        }
+        (b"list", 4) if args.get(2).eq_ignore_ascii_case(b"type") => {
+            let no_ids = Some(Vec::new());
+            let ids = if is_normal(args.get(3))? { None } else { no_ids };
+            ClientCommand::AllShards(ShardRequest::ListClients(ids), ReplyFormat::Text)
+        }
+        (b"list", 4..) if args.get(2).eq_ignore_ascii_case(b"id") => {
+            let ids = args.iter().skip(3).map(number::parse_i64);
+            // Redis accepts any number, and lists no client for ids below 1.
+            let ids = ids.map(|id| id.map(|id| u64::try_from(id).unwrap_or(0)));
+            let ids: Option<Vec<u64>> = ids.collect();
+            let ids = ids.ok_or("ERR Invalid client ID")?;
+            ClientCommand::AllShards(ShardRequest::ListClients(Some(ids)), ReplyFormat::Text)
+        }
+        (b"kill", 3) => {
+            let address = Some(String::from_utf8_lossy(args.get(2)).into_owned());
+            let filter = KillFilter { address, ..KillFilter::default() };
+            ClientCommand::AllShards(ShardRequest::KillClients(filter), ReplyFormat::AtLeastOne)
+        }
+        (b"kill", 4..) => {
+            ClientCommand::AllShards(ShardRequest::KillClients(filter(args)?), ReplyFormat::Count)
+        }
+        // Tracking, client eviction, NO-TOUCH and blocking do not exist here: the replies are
+        // fixed.
+        (b"getredir", _) => ClientCommand::Own(Own::FixedInteger(-1)),
+        (b"no-evict" | b"no-touch", _) => {
+            if !matches!(&args.get(2).to_ascii_lowercase()[..], b"on" | b"off") {
+                return Err("ERR syntax error".into());
+            }
+            ClientCommand::Own(Own::FixedOk)
+        }
+        (b"tracking", _) if args.get(2).eq_ignore_ascii_case(b"off") => {
+            ClientCommand::Own(Own::FixedOk)
+        }
+        (b"tracking", _) => return Err("ERR CLIENT TRACKING is not supported".into()),
+        (b"unblock", _) => unblock(args)?,
+        (b"pause", 5..) => return Err(wrong_arguments(args, "CLIENT")),
+        (b"pause", _) => ClientCommand::AllShards(pause(args, now)?, ReplyFormat::Ok),
+        (b"unpause", _) => ClientCommand::AllShards(ShardRequest::UnpauseClients, ReplyFormat::Ok),
+        _ => return Err("ERR syntax error".into()),
+    })
+}
+
+/// The error for a known subcommand with the wrong number of arguments.
+pub(super) fn wrong_arguments(args: &Args<'_>, container: &str) -> String {
+    let given = String::from_utf8_lossy(args.get(1));
+    format!(
+        "ERR unknown subcommand or wrong number of arguments for '{given}'. Try {container} HELP."
+    )
+}
+
+/// Whether a client type is `normal`, the only type here: no client is a replica or a subscriber.
+fn is_normal(name: &[u8]) -> Result<bool, String> {
+    match &name.to_ascii_lowercase()[..] {
+        b"normal" => Ok(true),
+        b"master" | b"pubsub" | b"replica" | b"slave" => Ok(false),
+        _ => Err(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(name))),
+    }
+}
+
+fn unblock(args: &Args<'_>) -> Result<ClientCommand, String> {
+    let reason = args.iter().nth(3).map(<[u8]>::to_ascii_lowercase);
+    if args.len() > 4 || !matches!(reason.as_deref(), None | Some(b"timeout" | b"error")) {
+        return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
+    }
+    match number::parse_i64(args.get(2)) {
+        Some(_) => Ok(ClientCommand::Own(Own::FixedInteger(0))),
+        None => Err("ERR value is not an integer or out of range".into()),
+    }
+}
+
+fn pause(args: &Args<'_>, now: Moment) -> Result<ShardRequest, String> {
+    let all = match args.iter().nth(3).map(<[u8]>::to_ascii_lowercase).as_deref() {
+        None | Some(b"all") => true,
+        Some(b"write") => false,
+        Some(_) => return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into()),
+    };
+    let millis = number::parse_i64(args.get(2)).ok_or(BAD_TIMEOUT)?;
+    let millis = u64::try_from(millis).map_err(|_| "ERR timeout is negative")?;
+    if millis > PAUSE_MILLIS_MAX {
+        return Err(format!("ERR timeout of {millis} ms exceeds the limit of {PAUSE_MILLIS_MAX}"));
+    }
+    Ok(ShardRequest::PauseClients { until: now + Duration::from_millis(millis), all })
+}
+const BAD_TIMEOUT: &str = "ERR timeout is not an integer or out of range";
+
+fn set_info(option: &[u8], value: &[u8]) -> Result<Own, String> {
+    let option = String::from_utf8_lossy(option).to_ascii_lowercase();
+    if !is_valid_name(value) {
+        return Err(format!("ERR {option} cannot contain spaces, newlines or special characters."));
+    }
+    match &option[..] {
+        "lib-name" => Ok(Own::SetLibrary(Some(value.to_vec()), None)),
+        "lib-ver" => Ok(Own::SetLibrary(None, Some(value.to_vec()))),
+        _ => Err(format!("ERR Unrecognized option '{option}'")),
+    }
+}
+
+fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
+    let mut filter = KillFilter::default();
+    let mut rest = args.iter().skip(2);
+    while let Some(option) = rest.next() {
+        let value = String::from_utf8_lossy(rest.next().ok_or("ERR syntax error")?).into_owned();
+        match &option.to_ascii_lowercase()[..] {
+            b"id" => {
+                let id = number::parse_i64(value.as_bytes()).and_then(|id| u64::try_from(id).ok());
+                let id = id.filter(|id| *id > 0);
+                filter.id = Some(id.ok_or("ERR client-id should be greater than 0")?);
+            }
+            b"addr" => filter.address = Some(value),
+            b"laddr" => filter.local = Some(value),
+            b"skipme" if value.eq_ignore_ascii_case("yes") => {}
+            b"skipme" if value.eq_ignore_ascii_case("no") => filter.skip_id = Some(0),
+            b"type" => filter.matches_none |= !is_normal(value.as_bytes())?,
+            b"user" if value == "default" => {}
+            b"user" => return Err(format!("ERR No such user '{value}'")),
+            _ => return Err("ERR syntax error".into()),
+        }
+    }
+    Ok(filter)
+}

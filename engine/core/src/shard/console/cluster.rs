@@ -1,0 +1,258 @@
+//! The CLUSTER command: describes the cluster as a Redis Cluster node would.
+
+use piccolo_command as command;
+use piccolo_gossip::State;
+use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::key_slot::slot_of;
+
+use super::dispatch::ConsoleCall;
+use super::info;
+use super::topology::Listing;
+use crate::shard::clients::moved::redis_address;
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::clients::topology::{LedRange, led_ranges};
+use crate::shard::context::members::{Members, NodeView};
+use crate::shard::slots::routes::Destination;
+use crate::shard::task::{SlotQuery, SlotQueryKind, Task};
+
+pub(super) const DISABLED: &str = "ERR This instance has cluster support disabled";
+const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
+
+impl ConsoleCall<'_> {
+    /// Returns false if the command must wait for earlier commands.
+    pub(crate) fn cluster(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.connection_id) else {
+            return true;
+        };
+        let (listener_kind, resp3, database) =
+            (session.listener_kind, session.resp3, session.database);
+        if listener_kind != ListenerKind::Cluster {
+            self.send_error(DISABLED);
+            return true;
+        }
+        let query = match parse_slot_query(args) {
+            Some(Ok((slot, query))) => {
+                let is_led_here = matches!(
+                    self.slots.destination(&self.env.context, slot, 0),
+                    Destination::Here | Destination::Sibling(_)
+                );
+                Some((slot, query, is_led_here))
+            }
+            Some(Err(text)) => {
+                self.send_error(text);
+                return true;
+            }
+            None => None,
+        };
+        if let Some((slot, query, is_led_here)) = query {
+            return self.clients.begin_task(&mut self.env.context, self.connection_id, || {
+                Task::SlotQuery(SlotQuery::new(slot, database, query, b"*", is_led_here))
+            });
+        }
+        let mut bytes = Vec::new();
+        self.cluster_answer(args, &mut Reply::new(&mut bytes, resp3));
+        self.send_reply(|reply| reply.raw(&bytes));
+        true
+    }
+
+    fn cluster_answer(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) {
+        let sub = args.get(1).to_ascii_lowercase();
+        let (me, resp3) = (self.env.context.me, reply.resp3());
+        let (members, routes) = (&*self.env.context.members, &self.slots.routes);
+        let mut cached = |kind, encode: fn(&Members, &[LedRange], NodeId, &mut Reply<'_>)| {
+            self.console.topology.reply(kind, resp3, routes, || {
+                let mut bytes = Vec::new();
+                let ranges = led_ranges(members, routes);
+                encode(members, &ranges, me, &mut Reply::new(&mut bytes, resp3));
+                bytes
+            })
+        };
+        match &sub[..] {
+            b"slots" => reply.raw(&cached(Listing::Slots, slots)),
+            b"shards" => reply.raw(&cached(Listing::Shards, shards)),
+            b"nodes" => reply.raw(&cached(Listing::Nodes, nodes)),
+            b"info" => reply.verbatim(*b"txt", &self.cluster_info()),
+            b"myid" | b"myshardid" => reply.bulk(node_id(me).as_bytes()),
+            b"keyslot" => reply.integer(slot_of(args.get(2)).number().into()),
+            b"replicas" | b"slaves" | b"count-failure-reports"
+                if !self.is_member_id(args.get(2)) =>
+            {
+                reply.error(&format!("ERR Unknown node {}", String::from_utf8_lossy(args.get(2))));
+            }
+            b"replicas" | b"slaves" => reply.array(0),
+            b"count-failure-reports" => reply.integer(0),
+            b"help" => command::help::write(args, reply),
+            _ => reply.error(
+                "ERR the cluster manages slots and membership itself: start a node to \
+                 add it, or see `piccolo --help`",
+            ),
+        }
+    }
+
+    /// Whether a member has this id.
+    fn is_member_id(&self, id: &[u8]) -> bool {
+        self.env.context.members.nodes.iter().any(|node| node_id(node.id).as_bytes() == id)
+    }
+
+    fn cluster_info(&self) -> String {
+        let routed =
+            Slot::all().filter(|slot| self.slots.routes.get(*slot).leader.is_some()).count();
+        let ranges = led_ranges(&self.env.context.members, &self.slots.routes);
+        let led_by = |matches: fn(State) -> bool| -> u32 {
+            let state = |range: &LedRange| {
+                let NodeView { id, state, .. } = self.env.context.members.nodes[range.node];
+                let is_silent = state.is_live() && self.env.peers.silence.is_silent(id);
+                if is_silent { State::Suspect } else { state }
+            };
+            let led = ranges.iter().filter(|range| matches(state(range)));
+            led.map(|range| u32::from(range.last - range.first) + 1).sum()
+        };
+        let led = led_by(|_| true);
+        let (suspect, dead) = (led_by(|s| s == State::Suspect), led_by(|s| s == State::Dead));
+        let stranded = self.env.context.shared.iter().map(|of| of.slots_stranded.get() as u32);
+        let ok = (led - suspect - dead).min((routed as u32).saturating_sub(stranded.sum()));
+        let count = |matches: fn(&NodeView) -> bool| {
+            let nodes = self.env.context.members.nodes.iter();
+            nodes.filter(|node| matches(node)).count()
+        };
+        let mut leaders: Vec<usize> = ranges.iter().map(|range| range.node).collect();
+        leaders.sort_unstable();
+        leaders.dedup();
+        // Commands wait inside the node for a slot that is unavailable, so the state is "ok" unless
+        // no slot is served.
+        let state = if ok == 0 { "fail" } else { "ok" };
+        let lines = [
+            ("cluster_enabled", "1".into()),
+            ("cluster_state", state.into()),
+            ("cluster_slots_assigned", routed.to_string()),
+            ("cluster_slots_ok", ok.to_string()),
+            ("cluster_slots_pfail", suspect.to_string()),
+            ("cluster_slots_fail", (routed as u32 - ok - suspect).to_string()),
+            ("cluster_known_nodes", self.env.context.members.nodes.len().to_string()),
+            ("cluster_size", leaders.len().to_string()),
+            ("cluster_current_epoch", self.slots.routes.changes().to_string()),
+            ("cluster_my_epoch", self.slots.routes.changes().to_string()),
+            ("piccolo_nodes_suspect", count(|node| node.state == State::Suspect).to_string()),
+            ("piccolo_nodes_dead", count(|node| node.state == State::Dead).to_string()),
+        ];
+        let mut text = String::new();
+        for (name, value) in lines {
+            info::line(&mut text, format_args!("{name}:{value}"));
+        }
+        text
+    }
+}
+
+/// Parses COUNTKEYSINSLOT and GETKEYSINSLOT; `None` for other subcommands.
+fn parse_slot_query(args: &Args<'_>) -> Option<Result<(Slot, SlotQueryKind), &'static str>> {
+    let number = |index| number::parse_i64(args.get(index)).ok_or(NOT_A_NUMBER);
+    let query = match &args.get(1).to_ascii_lowercase()[..] {
+        b"countkeysinslot" => number(2).and_then(|slot| {
+            let slot = u16::try_from(slot).ok().and_then(Slot::new).ok_or("ERR Invalid slot")?;
+            Ok((slot, SlotQueryKind::Count))
+        }),
+        b"getkeysinslot" => number(2).and_then(|slot| Ok((slot, number(3)?))).and_then(|given| {
+            let slot = u16::try_from(given.0).ok().and_then(Slot::new);
+            let (slot, count) = slot
+                .zip(usize::try_from(given.1).ok())
+                .ok_or("ERR Invalid slot or number of keys")?;
+            Ok((slot, SlotQueryKind::Keys(count)))
+        }),
+        _ => return None,
+    };
+    Some(query)
+}
+
+/// A node id with 40 digits, as in Redis. The 32 real digits come first: tools show the first
+/// eight.
+fn node_id(id: NodeId) -> String {
+    format!("{:032x}{:08}", id.0, 0)
+}
+
+/// An address without its port.
+fn host(node: &NodeView) -> String {
+    node.cluster_client.ip().to_string()
+}
+
+fn slots(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'_>) {
+    reply.array(ranges.len());
+    for range in ranges {
+        let node = &members.nodes[range.node];
+        reply.array(3);
+        reply.integer(range.first.into());
+        reply.integer(range.last.into());
+        reply.array(4);
+        reply.bulk(host(node).as_bytes());
+        reply.integer(node.cluster_client.port().into());
+        reply.bulk(node_id(node.id).as_bytes());
+        // Additional networking metadata: none.
+        reply.map(0);
+    }
+}
+
+fn shards(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'_>) {
+    reply.array(members.nodes.len());
+    for (node_index, node) in members.nodes.iter().enumerate() {
+        let own: Vec<&LedRange> = ranges.iter().filter(|range| range.node == node_index).collect();
+        reply.map(2);
+        reply.bulk(b"slots");
+        reply.array(own.len() * 2);
+        for range in own {
+            reply.integer(range.first.into());
+            reply.integer(range.last.into());
+        }
+        reply.bulk(b"nodes");
+        reply.array(1);
+        reply.map(7);
+        let health = match node.state {
+            State::Joining => "loading",
+            State::Dead | State::Left => "failed",
+            State::Alive | State::Leaving | State::Suspect => "online",
+        };
+        let host = host(node);
+        reply.bulk(b"id");
+        reply.bulk(node_id(node.id).as_bytes());
+        reply.bulk(b"port");
+        reply.integer(node.cluster_client.port().into());
+        for (name, value) in
+            [("ip", &host[..]), ("endpoint", &host), ("role", "master"), ("health", health)]
+        {
+            reply.bulk(name.as_bytes());
+            reply.bulk(value.as_bytes());
+        }
+        reply.bulk(b"replication-offset");
+        reply.integer(0);
+    }
+}
+
+/// One line per node: id, address, flags, leader, pings, epoch, link, slots.
+fn nodes(members: &Members, ranges: &[LedRange], me: NodeId, reply: &mut Reply<'_>) {
+    let mut text = String::new();
+    for (node_index, node) in members.nodes.iter().enumerate() {
+        let own = if node.id == me { "myself," } else { "" };
+        let fault = match node.state {
+            State::Suspect => ",fail?",
+            State::Dead | State::Left => ",fail",
+            State::Joining | State::Alive | State::Leaving => "",
+        };
+        let link = if fault == ",fail" { "disconnected" } else { "connected" };
+        let (id, address, bus) =
+            (node_id(node.id), redis_address(node.cluster_client), node.peer.port());
+        let mut words = vec![
+            id,
+            format!("{address}@{bus}"),
+            format!("{own}master{fault}"),
+            format!("- 0 0 {} {link}", node_index + 1),
+        ];
+        for range in ranges.iter().filter(|range| range.node == node_index) {
+            words.push(match (range.first, range.last) {
+                (first, last) if first == last => first.to_string(),
+                (first, last) => format!("{first}-{last}"),
+            });
+        }
+        text += &words.join(" ");
+        text.push('\n');
+    }
+    reply.verbatim(*b"txt", &text);
+}

@@ -1,0 +1,207 @@
+//! The CONFIG command: reads a node's settings, and changes some of them at run time.
+
+use piccolo_command::glob;
+use piccolo_resp::{Args, Reply, number};
+use piccolo_store::Policy;
+
+use super::dispatch::ConsoleCall;
+use super::info;
+use super::packing::PACKING;
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::context::Context;
+use crate::shard::context::settings::Setting;
+use crate::shard::context::slowlog::SLOWLOG_ENTRIES_MAX;
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::task::ReplyFormat;
+
+const NO_REWRITE: &str = "ERR Rewriting config file: not supported, edit the file instead. CONFIG \
+     SET lasts until the node restarts";
+
+const NO_INTEGER: &str = "argument couldn't be parsed into an integer";
+
+/// CONFIG GET pattern ..
+pub(crate) fn get(
+    context: &Context,
+    args: &Args<'_>,
+    listener_kind: ListenerKind,
+    reply: &mut Reply<'_>,
+) {
+    let patterns: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
+    let mut found = all(context, listener_kind);
+    found.retain(|(name, _)| patterns.iter().any(|p| glob::matches(p, name.as_bytes())));
+    reply.map(found.len());
+    for (name, value) in found {
+        reply.bulk(name.as_bytes());
+        reply.bulk(&value);
+    }
+}
+
+/// Every setting that CONFIG GET reports.
+fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec<u8>)> {
+    let Context { settings, memory, slowlog, .. } = context;
+    let text = |value: &str| value.as_bytes().to_vec();
+    let mut all = vec![
+        ("appendonly", text(if settings.disk.is_some() { "yes" } else { "no" })),
+        (
+            "cluster-enabled",
+            text(if listener_kind == ListenerKind::Cluster { "yes" } else { "no" }),
+        ),
+        ("cluster-databases", text("16")),
+        ("databases", text(if listener_kind == ListenerKind::Cluster { "16" } else { "32" })),
+        ("latency-monitor-threshold", text("0")),
+        ("latency-tracking", text("no")),
+        ("maxclients", text(&settings.listeners.clients_max.to_string())),
+        ("maxmemory", text(&memory.node_bytes_max.to_string())),
+        ("maxmemory-policy", text(memory.policy.name())),
+        ("proto-max-bulk-len", text(&settings.limits.bulk_bytes_max.to_string())),
+        ("requirepass", settings.password.clone().unwrap_or_default()),
+        ("save", Vec::new()),
+        ("slowlog-log-slower-than", text(&slowlog.slower_than_micros.to_string())),
+        ("slowlog-max-len", text(&slowlog.entries_max().to_string())),
+        ("timeout", text("0")),
+    ];
+    all.extend(PACKING.map(|(name, limit)| (name, text(&limit.to_string()))));
+    if let Some(disk) = &settings.disk {
+        all.push(("appendfsync", text(disk.sync.redis_name())));
+        all.push(("dir", disk.path.as_os_str().as_encoded_bytes().to_vec()));
+    }
+    all
+}
+
+impl ConsoleCall<'_> {
+    /// CONFIG SET, RESETSTAT and REWRITE. Returns false if it must wait for earlier commands.
+    pub(crate) fn configure(&mut self, args: &Args<'_>) -> bool {
+        let Some(listener_kind) = self
+            .clients
+            .connections
+            .session(self.connection_id)
+            .map(|session| session.listener_kind)
+        else {
+            return true;
+        };
+        let request = match args.get(1).to_ascii_lowercase().as_slice() {
+            b"set" => {
+                settings(&self.env.context, args, listener_kind).map(ShardRequest::ChangeSettings)
+            }
+            b"resetstat" => Ok(ShardRequest::SetBaseline(info::counts(&self.env.context))),
+            _ => Err(NO_REWRITE.to_owned()),
+        };
+        match request {
+            Ok(request) => self.broadcast(&request, ReplyFormat::Ok),
+            Err(text) => {
+                self.send_error(&text);
+                true
+            }
+        }
+    }
+}
+
+/// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none.
+fn settings(
+    context: &Context,
+    args: &Args<'_>,
+    listener_kind: ListenerKind,
+) -> Result<Vec<Setting>, String> {
+    if !args.len().is_multiple_of(2) {
+        return Err("ERR syntax error".into());
+    }
+    let mut settings: Vec<Setting> = Vec::new();
+    let mut seen: Vec<Vec<u8>> = Vec::new();
+    for index in (2..args.len()).step_by(2) {
+        let (name, value) = (args.get(index).to_ascii_lowercase(), args.get(index + 1));
+        let given = String::from_utf8_lossy(args.get(index)).into_owned();
+        let failed = |why: &str| {
+            let related = format!("possibly related to argument '{given}'");
+            format!("ERR CONFIG SET failed ({related}) - {why}")
+        };
+        if seen.contains(&name) {
+            return Err(failed("duplicate parameter"));
+        }
+        if context.settings.listeners.open && name == b"requirepass" && value.is_empty() {
+            return Err(failed(
+                "this node is reachable from other machines, so it needs a password",
+            ));
+        }
+        match setting(&name, value) {
+            Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
+            None if PACKING.iter().any(|(known, _)| known.as_bytes() == name) => {
+                if number::parse_i64(value).is_none() && memory_bytes(value).is_none() {
+                    return Err(failed(NO_INTEGER));
+                }
+            }
+            None => {
+                match all(context, listener_kind).iter().find(|(known, _)| known.as_bytes() == name)
+                {
+                    Some((_, same)) if same == value => {}
+                    Some(_) => return Err(failed("can't set immutable config")),
+                    None => {
+                        let what = "Unknown option or number of arguments for CONFIG SET";
+                        return Err(format!("ERR {what} - '{given}'"));
+                    }
+                }
+            }
+        }
+        seen.push(name);
+    }
+    Ok(settings)
+}
+
+/// Parses one setting, or returns why the value is invalid; `None` if it cannot be changed.
+fn setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
+    let between = |least: i64, most: i64| match number::parse_i64(value) {
+        Some(number) if (least..=most).contains(&number) => Ok(number),
+        Some(_) => Err(format!("argument must be between {least} and {most} inclusive")),
+        None => Err(NO_INTEGER.to_owned()),
+    };
+    Some(match name {
+        b"maxmemory" => memory_bytes(value)
+            .map(Setting::MemoryMax)
+            .ok_or_else(|| "argument must be a memory value".to_owned()),
+        b"maxmemory-policy" => {
+            let policy = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+            policy.map(Setting::Policy).ok_or_else(|| {
+                let known = Policy::ALL.map(Policy::name).join(", ");
+                format!("argument(s) must be one of the following: {known}")
+            })
+        }
+        b"requirepass" => Ok(Setting::Password((!value.is_empty()).then(|| value.to_vec()))),
+        b"slowlog-log-slower-than" => between(-1, i64::MAX).map(Setting::SlowlogSlowerThan),
+        b"slowlog-max-len" => between(0, SLOWLOG_ENTRIES_MAX as i64)
+            .map(|entries| Setting::SlowlogEntriesMax(entries as usize)),
+        _ => return None,
+    })
+}
+
+/// Parses a size as Redis does: `100mb` is 100 times 1024 times 1024, `100m` a hundred million.
+fn memory_bytes(value: &[u8]) -> Option<usize> {
+    let digits = value.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let factor = match value[digits..].to_ascii_lowercase().as_slice() {
+        b"" | b"b" => 1,
+        b"k" => 1000,
+        b"kb" => 1 << 10,
+        b"m" => 1_000_000,
+        b"mb" => 1 << 20,
+        b"g" => 1_000_000_000,
+        b"gb" => 1 << 30,
+        _ => return None,
+    };
+    let text = std::str::from_utf8(&value[..digits]).ok()?;
+    text.parse::<usize>().ok()?.checked_mul(factor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_read_like_redis_reads_it() {
+        assert_eq!(memory_bytes(b"0"), Some(0));
+        assert_eq!(memory_bytes(b"100"), Some(100));
+        assert_eq!(memory_bytes(b"2K"), Some(2000));
+        assert_eq!(memory_bytes(b"2kb"), Some(2048));
+        assert_eq!(memory_bytes(b"3gb"), Some(3 << 30));
+        for wrong in [&b""[..], b"mb", b"-1", b"1 mb", b"1tb", b"99999999999999999999", b"1.5gb"] {
+            assert_eq!(memory_bytes(wrong), None);
+        }
+    }
+}

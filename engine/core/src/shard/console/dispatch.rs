@@ -1,0 +1,141 @@
+//! Dispatches a console command to its handler.
+
+use piccolo_command::SessionCommand;
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::database::Database;
+
+use super::{Console, info};
+use crate::shard::clients::Clients;
+use crate::shard::clients::select::selectable_database;
+use crate::shard::clients::session::ReplyMode;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::slots::Slots;
+use crate::shard::task::{ReplyFormat, WatchList};
+use crate::shard::transport::ConnectionId;
+
+/// One call of a console command: the calling client, and the parts of the shard that it borrows.
+pub(crate) struct ConsoleCall<'a> {
+    pub(crate) connection_id: ConnectionId,
+    pub(crate) console: &'a mut Console,
+    pub(crate) clients: &'a mut Clients,
+    pub(crate) slots: &'a mut Slots,
+    pub(crate) env: &'a mut ShardEnv,
+}
+
+impl ConsoleCall<'_> {
+    /// Answers a command. `bytes` is its size, which CLIENT LIST reports. Returns false if it must
+    /// wait for earlier commands.
+    pub(crate) fn answer(&mut self, which: SessionCommand, args: &Args<'_>, bytes: usize) -> bool {
+        let Some(session) = self.clients.connections.session(self.connection_id) else {
+            return true;
+        };
+        match which {
+            // A client with CLIENT REPLY OFF still expects the reply to RESET.
+            SessionCommand::Reset if session.reply_mode == ReplyMode::Off => {
+                session.reply_mode = ReplyMode::On;
+            }
+            _ => {}
+        }
+        session.console_command_bytes = bytes;
+        let done = self.run(which, args);
+        if let Some(session) = self.clients.connections.session(self.connection_id) {
+            session.console_command_bytes = 0;
+        }
+        done
+    }
+
+    fn run(&mut self, command: SessionCommand, args: &Args<'_>) -> bool {
+        use SessionCommand as C;
+        match command {
+            C::Multi => self.multi(),
+            C::Exec => return self.exec(),
+            C::Discard => self.discard(),
+            C::Watch => return self.watch(args),
+            C::Unwatch => {
+                if let Some(session) = self.clients.connections.session(self.connection_id) {
+                    session.watched = WatchList::default();
+                }
+                self.send_ok();
+            }
+            C::Quit => {
+                self.send_ok();
+                self.clients.close_after_replies(self.connection_id);
+            }
+            C::Client => return self.client(args),
+            C::Configure => return self.configure(args),
+            C::Slowlog => return self.slowlog(args),
+            C::Shutdown => self.shutdown(args),
+            C::Hello => self.hello(args),
+            C::Auth => self.auth(args),
+            C::Select => self.select(args.get(1)),
+            C::Reset => {
+                self.clients.select(self.connection_id, Database::FIRST);
+                let open = self.env.context.settings.password.is_none();
+                self.send_reply(|reply| reply.status("RESET"));
+                if let Some(session) = self.clients.connections.session(self.connection_id) {
+                    session.reset();
+                    session.authenticated = open;
+                }
+            }
+            C::Cluster => return self.cluster(args),
+            C::Info if info::has_keyspace(args) => return self.info_with_keyspace(args),
+            _ => {
+                let Some(session) = self.clients.connections.session(self.connection_id) else {
+                    return true;
+                };
+                let (resp3, listener_kind) = (session.resp3, session.listener_kind);
+                let mut bytes = Vec::new();
+                self.stateless_answer(
+                    command,
+                    args,
+                    listener_kind,
+                    &mut Reply::new(&mut bytes, resp3),
+                );
+                self.send_reply(|reply| reply.raw(&bytes));
+            }
+        }
+        true
+    }
+
+    fn select(&mut self, word: &[u8]) {
+        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
+        match selectable_database(&self.env.context, session.listener_kind, word) {
+            Ok(database) => {
+                self.clients.select(self.connection_id, database);
+                self.send_ok();
+            }
+            Err(text) => self.send_error(&text),
+        }
+    }
+
+    /// Sends a request to every shard of this node. Returns false if it must wait.
+    pub(super) fn broadcast(&mut self, request: &ShardRequest, format: ReplyFormat) -> bool {
+        let Self { connection_id, console, clients, slots, env } = self;
+        let Some(request_ids) = clients.begin_broadcast(&mut env.context, *connection_id, format)
+        else {
+            return false;
+        };
+        for (shard, request_id) in (0..).zip(request_ids) {
+            if shard == env.context.index {
+                let answer = console.run_shard_request(clients, slots, env, request);
+                clients.on_shard_answer(request_id, &answer);
+            } else {
+                env.mesh.batch_for(shard).errands.push((request_id, request.clone()));
+            }
+        }
+        true
+    }
+
+    pub(super) fn send_reply(&mut self, write: impl FnOnce(&mut Reply<'_>)) {
+        self.clients.send_reply(self.connection_id, write);
+    }
+
+    pub(super) fn send_ok(&mut self) {
+        self.send_reply(|reply| reply.status("OK"));
+    }
+
+    pub(super) fn send_error(&mut self, text: &str) {
+        self.clients.send_error(self.connection_id, text);
+    }
+}

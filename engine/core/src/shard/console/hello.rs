@@ -1,0 +1,110 @@
+//! HELLO and AUTH: authentication and the choice of RESP version.
+
+use piccolo_command::REDIS_VERSION;
+use piccolo_resp::{Args, Reply};
+
+use super::client::BAD_NAME;
+use super::dispatch::ConsoleCall;
+use crate::shard::clients::session::{ListenerKind, is_valid_name};
+
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the \
+     default user. Are you sure your configuration is correct?";
+const NO_AUTH_HELLO: &str = "NOAUTH HELLO must be called with the client already authenticated, \
+     otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
+     client and select the RESP protocol version at the same time";
+
+impl ConsoleCall<'_> {
+    pub(crate) fn hello(&mut self, args: &Args<'_>) {
+        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
+        let mut resp3 = session.resp3;
+        let mut rest = args.iter().skip(1);
+        match rest.next() {
+            None => {}
+            Some(b"2") => resp3 = false,
+            Some(b"3") => resp3 = true,
+            Some(version) if version.iter().all(u8::is_ascii_digit) => {
+                return self.send_error("NOPROTO unsupported protocol version");
+            }
+            Some(_) => {
+                let text = "ERR Protocol version is not an integer or out of range";
+                return self.send_error(text);
+            }
+        }
+        let (mut name, mut granted) = (None, session.authenticated);
+        while let Some(option) = rest.next() {
+            if option.eq_ignore_ascii_case(b"auth") {
+                let (Some(user), Some(password)) = (rest.next(), rest.next()) else {
+                    let text = bad_option(option);
+                    return self.send_error(&text);
+                };
+                if !self.env.context.settings.accepts_credentials(user, password) {
+                    return self.send_error(WRONG_PASSWORD);
+                }
+                granted = true;
+            } else if option.eq_ignore_ascii_case(b"setname")
+                && let Some(given) = rest.next()
+            {
+                name = Some(given.to_vec());
+            } else {
+                let text = bad_option(option);
+                return self.send_error(&text);
+            }
+        }
+        if !granted {
+            return self.send_error(NO_AUTH_HELLO);
+        }
+        if name.as_deref().is_some_and(|name| !is_valid_name(name)) {
+            return self.send_error(BAD_NAME);
+        }
+        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
+        (session.authenticated, session.resp3) = (true, resp3);
+        if let Some(name) = name {
+            session.name = name;
+        }
+        let (id, listener_kind) = (session.id, session.listener_kind);
+        self.send_reply(|reply| write_hello(id, resp3, listener_kind, reply));
+    }
+
+    pub(super) fn auth(&mut self, args: &Args<'_>) {
+        let (user, password) = match args.len() {
+            2 if self.env.context.settings.password.is_none() => {
+                return self.send_error(NO_PASSWORD);
+            }
+            2 => (&b"default"[..], args.get(1)),
+            3 => (args.get(1), args.get(2)),
+            _ => return self.send_error("ERR syntax error"),
+        };
+        if !self.env.context.settings.accepts_credentials(user, password) {
+            return self.send_error(WRONG_PASSWORD);
+        }
+        if let Some(session) = self.clients.connections.session(self.connection_id) {
+            session.authenticated = true;
+        }
+        self.send_ok();
+    }
+}
+
+fn bad_option(option: &[u8]) -> String {
+    let option = String::from_utf8_lossy(&option[..option.len().min(128)]);
+    format!("ERR Syntax error in HELLO option '{option}'")
+}
+
+fn write_hello(id: u64, resp3: bool, listener_kind: ListenerKind, reply: &mut Reply<'_>) {
+    let mode = if listener_kind == ListenerKind::Cluster { "cluster" } else { "standalone" };
+    reply.map(7);
+    for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+    reply.bulk(b"proto");
+    reply.integer(if resp3 { 3 } else { 2 });
+    reply.bulk(b"id");
+    reply.integer(id as i64);
+    for (name, value) in [("mode", mode), ("role", "master")] {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+    reply.bulk(b"modules");
+    reply.array(0);
+}

@@ -1,0 +1,73 @@
+//! Reports durability to clients: INFO persistence, LASTSAVE and WAITAOF.
+
+use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::features::DATA_DIRECTORY;
+use piccolo_wal::SyncPolicy;
+use piccolo_wal::message::DiskFault;
+
+use crate::shard::context::Context;
+
+const NO_DISK: &str = "ERR WAITAOF cannot be used: this node has no --data-dir";
+const NOT_ALWAYS: &str = "ERR WAITAOF cannot be used: it requires --sync always";
+
+/// The fields of INFO persistence.
+pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
+    let (is_loading, has_disk) = (context.is_loading(), context.settings.disk.is_some());
+    let mut fields = vec![
+        ("loading", u8::from(is_loading).to_string()),
+        ("rdb_bgsave_in_progress", "0".into()),
+        ("aof_enabled", u8::from(has_disk).to_string()),
+        ("rdb_last_save_time", last_save(context).to_string()),
+    ];
+    let (wal, wal_buffers) =
+        (&context.shared[0].wal_writer, || context.shared.iter().map(|shared| &shared.wal));
+    if has_disk {
+        let fails = wal_buffers()
+            .any(|wal_buffer| wal_buffer.fault.get() > DiskFault::Stalled.metric_value());
+        let delays: u64 = wal_buffers().map(|wal_buffer| wal_buffer.delays.get()).sum();
+        fields.extend([
+            ("aof_rewrite_in_progress", wal.rewriting.get().to_string()),
+            ("aof_last_write_status", if fails { "err" } else { "ok" }.into()),
+            ("aof_current_size", wal.bytes.get().to_string()),
+            ("aof_delayed_fsync", delays.to_string()),
+        ]);
+    }
+    if has_disk && is_loading {
+        let (ratio, spent) =
+            (wal.read_ratio(), context.now.moment.since(context.started).as_secs_f64());
+        let left = if ratio > 0.0 { spent * (1.0 - ratio) / ratio } else { 1.0 };
+        fields.extend([
+            ("loading_total_bytes", wal.bytes_to_read.get().to_string()),
+            ("loading_loaded_bytes", wal.bytes_read.get().to_string()),
+            ("loading_loaded_perc", format!("{:.2}", 100.0 * ratio)),
+            ("loading_eta_seconds", format!("{left:.0}")),
+        ]);
+    }
+    fields
+}
+
+/// The Unix time in seconds up to which all of the node's data is durable; without a disk, the
+/// start time.
+pub(crate) fn last_save(context: &Context) -> u64 {
+    let saved = context.shared.iter().map(|shared| shared.wal.durable_until.get());
+    saved.min().unwrap_or(0).max(context.started_wall.0) / 1000
+}
+
+/// WAITAOF answers at once: with `--sync always`, every acknowledged write is durable.
+pub(super) fn wait_aof(context: &Context, args: &Args<'_>, reply: &mut Reply<'_>) {
+    let is_count = |word| number::parse_i64(word).is_some_and(|count| count >= 0);
+    match context.settings.disk.as_ref().map(|disk| disk.sync) {
+        None => reply.error(NO_DISK),
+        Some(SyncPolicy::EverySecond | SyncPolicy::Never) => reply.error(NOT_ALWAYS),
+        Some(SyncPolicy::Always) if args.iter().skip(1).all(is_count) => {
+            reply.array(2);
+            reply.integer(1);
+            reply.integer(if context.members.features & DATA_DIRECTORY == 0 {
+                0
+            } else {
+                context.acknowledging_followers() as i64
+            });
+        }
+        Some(SyncPolicy::Always) => reply.error("ERR value is not an integer or out of range"),
+    }
+}

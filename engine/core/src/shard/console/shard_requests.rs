@@ -1,0 +1,79 @@
+//! Executes one shard's part of a command that involves all shards.
+
+use std::net::SocketAddr;
+
+use piccolo_resp::Reply;
+
+use super::Console;
+use super::client_list::line_of;
+use crate::shard::clients::Clients;
+use crate::shard::clients::session::Session;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
+use crate::shard::slots::Slots;
+
+impl Console {
+    /// Executes a shard request and returns this shard's answer.
+    pub(crate) fn run_shard_request(
+        &mut self,
+        clients: &mut Clients,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        request: &ShardRequest,
+    ) -> Vec<u8> {
+        let mut answer = Vec::new();
+        let (reply, context) = (&mut Reply::new(&mut answer, false), &mut env.context);
+        match request {
+            ShardRequest::ListClients(ids) => {
+                let is_wanted = |id| ids.as_ref().is_none_or(|ids| ids.contains(&id));
+                let wanted = clients.connections.iter().filter(|one| is_wanted(one.session.id));
+                let lines: String = wanted.map(|one| line_of(one, context.now.moment)).collect();
+                reply.bulk(lines.as_bytes());
+            }
+            ShardRequest::KillClients(filter) => reply.integer(kill(clients, env, filter)),
+            ShardRequest::PauseClients { until, all } => clients.pause(*until, *all),
+            ShardRequest::UnpauseClients => clients.unpause(context),
+            ShardRequest::ChangeSettings(settings) => {
+                for setting in settings {
+                    context.change_setting(setting);
+                    slots.eviction.on_setting_changed(setting);
+                }
+            }
+            ShardRequest::Evict => _ = context.measure_memory(),
+            ShardRequest::SetBaseline(baseline) => self.baseline.clone_from(baseline),
+            ShardRequest::Slowlog(count) => context.slowlog.write(*count, reply),
+            ShardRequest::SlowlogLength => reply.integer(context.slowlog.len() as i64),
+            ShardRequest::SlowlogReset => context.slowlog.clear(),
+            ShardRequest::CacheScript(name, text) => slots.scripts.cache_script(*name, text),
+            ShardRequest::ClearScripts => slots.scripts.flush_cache(),
+            ShardRequest::Poll(poll) => return slots.answer_poll(context, poll),
+        }
+        answer
+    }
+}
+
+fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
+    let matching = clients.connections.iter().filter(|one| matches_filter(filter, &one.session));
+    let killed: Vec<_> =
+        matching.map(|one| (one.id, one.session.console_command_bytes > 0)).collect();
+    for (connection_id, is_caller) in &killed {
+        if *is_caller {
+            // The caller first gets the replies to this command and to earlier ones.
+            clients.close_after_replies(*connection_id);
+        } else {
+            clients.disconnect(env, *connection_id);
+        }
+    }
+    killed.len() as i64
+}
+
+fn matches_filter(filter: &KillFilter, session: &Session) -> bool {
+    let is = |wanted: &Option<String>, address: SocketAddr| {
+        wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
+    };
+    !filter.matches_none
+        && filter.id.is_none_or(|id| id == session.id)
+        && is(&filter.address, session.address)
+        && is(&filter.local, session.local)
+        && filter.skip_id != Some(session.id)
+}

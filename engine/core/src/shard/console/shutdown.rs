@@ -1,0 +1,45 @@
+//! SHUTDOWN: the node begins to leave, as on SIGTERM.
+
+use piccolo_resp::Args;
+
+use super::dispatch::ConsoleCall;
+use crate::shard::context::control::Action;
+
+const SYNTAX: &str = "ERR syntax error";
+const NO_ABORT: &str = "ERR SHUTDOWN ABORT is not supported: a shutdown cannot be canceled";
+const NO_SAVE: &str = "ERR SHUTDOWN SAVE is not supported without --data-dir: use SHUTDOWN NOSAVE";
+
+impl ConsoleCall<'_> {
+    pub(super) fn shutdown(&mut self, args: &Args<'_>) {
+        match check_options(args, self.env.context.settings.disk.is_some()) {
+            Ok(()) => {
+                // No reply: as in Redis, the connection just closes.
+                self.env.context.actions.push_back(Action::Stop);
+                self.clients.close_after_replies(self.connection_id);
+            }
+            Err(text) => self.send_error(text),
+        }
+    }
+}
+
+/// Validates the options. NOW and FORCE have no effect. Nor do SAVE and NOSAVE on a node with a
+/// WAL, which is always fsynced at shutdown.
+fn check_options(args: &Args<'_>, has_disk: bool) -> Result<(), &'static str> {
+    let (mut save, mut no_save, mut abort) = (false, false, false);
+    for word in args.iter().skip(1) {
+        match word.to_ascii_lowercase().as_slice() {
+            b"save" => save = true,
+            b"nosave" => no_save = true,
+            b"abort" => abort = true,
+            b"now" | b"force" => {}
+            _ => return Err(SYNTAX),
+        }
+    }
+    match (abort, save, no_save) {
+        (true, _, _) if args.len() > 2 => Err(SYNTAX),
+        (_, true, true) => Err(SYNTAX),
+        (true, ..) => Err(NO_ABORT),
+        (_, true, _) if !has_disk => Err(NO_SAVE),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,36 @@
+//! The SLOWLOG command, which merges the slow logs of all shards.
+
+use piccolo_resp::{Args, number};
+
+use super::client::wrong_arguments;
+use super::dispatch::ConsoleCall;
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::task::ReplyFormat;
+
+impl ConsoleCall<'_> {
+    pub(super) fn slowlog(&mut self, args: &Args<'_>) -> bool {
+        let (request, format) = match args.get(1).to_ascii_lowercase().as_slice() {
+            b"len" => (ShardRequest::SlowlogLength, ReplyFormat::Count),
+            b"reset" => (ShardRequest::SlowlogReset, ReplyFormat::Ok),
+            _ if args.len() > 3 => {
+                let text = wrong_arguments(args, "SLOWLOG");
+                self.send_error(&text);
+                return true;
+            }
+            _ => {
+                let count = args.iter().nth(2).map_or(Some(10), number::parse_i64);
+                let count = match count {
+                    Some(-1) => usize::MAX,
+                    Some(count @ 0..) => usize::try_from(count).unwrap_or(usize::MAX),
+                    _ => {
+                        let text = "ERR count should be greater than or equal to -1";
+                        self.send_error(text);
+                        return true;
+                    }
+                };
+                (ShardRequest::Slowlog(count), ReplyFormat::Latest(count))
+            }
+        };
+        self.broadcast(&request, format)
+    }
+}

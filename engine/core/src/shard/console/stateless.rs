@@ -1,0 +1,90 @@
+//! Commands that change no connection state, such as PING, ECHO, TIME and WAIT.
+
+use piccolo_command as command;
+use piccolo_command::SessionCommand;
+use piccolo_resp::{Args, Reply, number};
+
+use super::cluster::DISABLED;
+use super::dispatch::ConsoleCall;
+use super::info::InfoInput;
+use super::{config, info, latency, persistence};
+use crate::shard::clients::select::selectable_database;
+use crate::shard::clients::session::ListenerKind;
+/// Clients and health checks recognize the error code and retry.
+const LOADING: &str = "LOADING this node has not joined a cluster yet";
+
+impl ConsoleCall<'_> {
+    /// The text of INFO, up to the title of the keyspace section.
+    pub(super) fn info_text(&self, args: &Args<'_>, listener_kind: ListenerKind) -> String {
+        let (context, baseline) = (&self.env.context, &self.console.baseline);
+        let client = self.clients.connections.get(self.connection_id);
+        let is_cache = client.is_none_or(|client| client.session.database.is_cache());
+        info::info(&InfoInput { context, baseline, listener_kind, is_cache }, args)
+    }
+
+    /// Answers a command without changing connection state. These may also run in a transaction.
+    pub(super) fn stateless_answer(
+        &self,
+        command: SessionCommand,
+        args: &Args<'_>,
+        listener_kind: ListenerKind,
+        reply: &mut Reply<'_>,
+    ) {
+        match command {
+            SessionCommand::Ping if self.env.context.is_loading() && args.len() < 3 => {
+                reply.error(LOADING);
+            }
+            SessionCommand::Ping if args.len() == 1 => reply.status("PONG"),
+            SessionCommand::Ping if args.len() > 2 => {
+                reply.error("ERR wrong number of arguments for 'ping' command");
+            }
+            SessionCommand::Ping | SessionCommand::Echo => reply.bulk(args.get(1)),
+            SessionCommand::Select => {
+                match selectable_database(&self.env.context, listener_kind, args.get(1)) {
+                    Ok(_) => reply.ok(),
+                    Err(text) => reply.error(&text),
+                }
+            }
+            SessionCommand::SwapDb => reply.error("ERR SWAPDB is not allowed in cluster mode"),
+            SessionCommand::Command => command::docs::command(args, reply),
+            // EXEC clears the watched keys anyway.
+            SessionCommand::Unwatch => reply.ok(),
+            SessionCommand::Config => config::get(&self.env.context, args, listener_kind, reply),
+            SessionCommand::Info => reply.verbatim(*b"txt", &self.info_text(args, listener_kind)),
+            SessionCommand::Help => command::help::write(args, reply),
+            SessionCommand::Latency => latency::answer(args, reply),
+            SessionCommand::Wait => {
+                wait(args, self.env.context.acknowledging_followers(), reply);
+            }
+            SessionCommand::WaitAof => persistence::wait_aof(&self.env.context, args, reply),
+            SessionCommand::LastSave => {
+                reply.integer(persistence::last_save(&self.env.context) as i64);
+            }
+            // No client is ever sent here by ASK, and only leaders answer commands.
+            SessionCommand::Readonly | SessionCommand::Readwrite | SessionCommand::Asking => {
+                match listener_kind {
+                    ListenerKind::Cluster => reply.ok(),
+                    ListenerKind::Client => reply.error(DISABLED),
+                }
+            }
+            SessionCommand::Time => {
+                self.slots.scripts.time.write(self.env.context.now.wall, reply);
+            }
+            _ => reply.error("ERR Command not allowed inside a transaction"),
+        }
+    }
+}
+
+/// WAIT answers at once, whatever its arguments: every acknowledged write is on `followers` nodes
+/// besides the leader.
+fn wait(args: &Args<'_>, followers: usize, reply: &mut Reply<'_>) {
+    let millis = number::parse_i64(args.get(2));
+    if number::parse_i64(args.get(1)).is_none() {
+        return reply.error("ERR value is not an integer or out of range");
+    }
+    match millis {
+        None => reply.error("ERR timeout is not an integer or out of range"),
+        Some(..0) => reply.error("ERR timeout is negative"),
+        Some(_) => reply.integer(followers as i64),
+    }
+}

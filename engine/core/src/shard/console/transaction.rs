@@ -1,0 +1,187 @@
+//! MULTI, EXEC, DISCARD and WATCH.
+
+use piccolo_command::combine::gathering::CrossSlotStrategy;
+use piccolo_command::databases::SEVERAL_SLOTS;
+use piccolo_command::run::execabort_error;
+use piccolo_command::{Place, SessionCommand};
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::ids::Version;
+use piccolo_schema::key_slot::slot_of;
+
+use super::dispatch::ConsoleCall;
+use super::info;
+use crate::shard::clients::budget::QUEUE_OUT_OF_MEMORY;
+use crate::shard::clients::moved::{CROSS_SLOT, routing_error};
+use crate::shard::clients::session::{ListenerKind, Pause};
+use crate::shard::clients::sweeps::{sweep_kind, swept_slots};
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::task;
+use crate::shard::task::{
+    Exec, LocalReply, MultiSlotTask, Queued, Task, Transaction, WATCHED_BYTES, Watch, WatchList,
+    Watched,
+};
+
+/// The reply to EXEC after a command could not be queued.
+const FAILED: &str = "EXECABORT Transaction discarded because of previous errors.";
+
+impl ConsoleCall<'_> {
+    pub(super) fn multi(&mut self) {
+        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
+        if session.transaction.is_some() {
+            return self.send_error("ERR MULTI calls can not be nested");
+        }
+        session.transaction = Some(Transaction::default());
+        self.send_ok();
+    }
+
+    pub(super) fn discard(&mut self) {
+        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
+        if session.transaction.take().is_none() {
+            // The watched keys stay watched.
+            return self.send_error("ERR DISCARD without MULTI");
+        }
+        session.watched = WatchList::default();
+        self.send_ok();
+    }
+
+    pub(super) fn exec(&mut self) -> bool {
+        let Some(session) = self.clients.connections.session(self.connection_id) else {
+            return true;
+        };
+        let (resp3, listener_kind) = (session.resp3, session.listener_kind);
+        let Some(transaction) = &session.transaction else {
+            self.send_error("ERR EXEC without MULTI");
+            return true;
+        };
+        if transaction.failed {
+            return self.refuse_exec(FAILED);
+        }
+        if !session.replies.is_empty() {
+            session.pause = Pause::UntilAnswered;
+            return false;
+        }
+        let watched = std::mem::take(&mut session.watched);
+        let transaction = session.transaction.take().unwrap_or_default();
+        let bytes = transaction.kept_bytes() + watched.kept_bytes();
+        let queue = transaction.commands;
+        if let Some(text) = self.slots.transaction_refusal(&self.env.context, &queue) {
+            return self.refuse_exec(&execabort_error(text));
+        }
+        if !self.env.context.members.all_support_collections()
+            && queue.iter().any(|queued| queued.command.is_on_collections())
+        {
+            let why = ClusterError::NoCollections.to_string();
+            return self.refuse_exec(&execabort_error(why.trim_start_matches("ERR ")));
+        }
+        let mut slots = queue.iter().filter_map(|queued| queued.slot);
+        if listener_kind == ListenerKind::Cluster
+            && slots.next().is_some_and(|one| slots.any(|slot| slot != one))
+        {
+            self.send_error(CROSS_SLOT);
+            return true;
+        }
+        let only = swept_slots(self.slots, &self.env.context, listener_kind);
+        let local = self.local_replies(&queue, resp3, listener_kind);
+        let mut exec = Exec::new(queue, watched.into_keys(), local, resp3, |queued| {
+            match queued.command.place {
+                Place::Sweep(sweep) => task::with_args(queued, |args| {
+                    let kind = sweep_kind(&self.env.context, sweep, args).ok()?;
+                    Some(MultiSlotTask::Sweep(task::Sweep::new(
+                        kind,
+                        queued.database,
+                        only.clone(),
+                    )))
+                }),
+                Place::Session(SessionCommand::Info) => task::with_args(queued, |args| {
+                    Some(MultiSlotTask::KeyspaceInfo(self.keyspace_info(args, listener_kind)))
+                }),
+                _ => MultiSlotTask::from_keys(queued, self.clients.connections.budget.bytes_max()),
+            }
+        });
+        exec.selects = transaction.selected;
+        let begun =
+            self.clients.begin_task(&mut self.env.context, self.connection_id, || Task::Exec(exec));
+        self.clients.connections.add_gathered_bytes(self.connection_id, bytes);
+        begun
+    }
+
+    /// Discards the transaction without executing any of it, and replies with an error.
+    fn refuse_exec(&mut self, text: &str) -> bool {
+        if let Some(session) = self.clients.connections.session(self.connection_id) {
+            (session.transaction, session.watched) = (None, WatchList::default());
+        }
+        self.send_error(text);
+        true
+    }
+
+    /// The replies to the queued commands that need no slot.
+    fn local_replies(
+        &self,
+        queue: &[Queued],
+        resp3: bool,
+        listener_kind: ListenerKind,
+    ) -> Vec<LocalReply> {
+        let mut local = Vec::new();
+        for (position, queued) in queue.iter().enumerate() {
+            let mut bytes = Vec::new();
+            let reply = &mut Reply::new(&mut bytes, resp3);
+            task::with_args(queued, |args| match queued.command.place {
+                Place::Session(SessionCommand::Info) if info::has_keyspace(args) => {}
+                Place::Session(command) => {
+                    self.stateless_answer(command, args, listener_kind, reply);
+                }
+                Place::Container(_) => {
+                    self.stateless_answer(SessionCommand::Command, args, listener_kind, reply);
+                }
+                Place::Sweep(sweep) => {
+                    if let Err(text) = sweep_kind(&self.env.context, sweep, args) {
+                        reply.error(text);
+                    }
+                }
+                Place::Slot(_) | Place::Across(_)
+                    if queued.slot.is_none() && CrossSlotStrategy::of(queued.command).is_none() =>
+                {
+                    reply.error(SEVERAL_SLOTS);
+                }
+                _ => reply.raw(&queued.reply),
+            });
+            if !bytes.is_empty() {
+                local.push((position, bytes));
+            }
+        }
+        local
+    }
+
+    pub(super) fn watch(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.connection_id) else {
+            return true;
+        };
+        if session.transaction.is_some() {
+            self.send_error("ERR WATCH inside MULTI is not allowed");
+            return true;
+        }
+        let (listener_kind, database, before) =
+            (session.listener_kind, session.database, session.watched.kept_bytes());
+        let bytes = args.iter().skip(1).map(|key| key.len() + WATCHED_BYTES).sum();
+        if !self.clients.connections.budget.can_queue(before, bytes) {
+            self.send_error(QUEUE_OUT_OF_MEMORY);
+            return true;
+        }
+        if let Some(text) = routing_error(
+            self.slots,
+            &self.env.context,
+            listener_kind,
+            args.iter().skip(1).map(slot_of),
+        ) {
+            self.send_error(&text);
+            return true;
+        }
+        let watched = |key: &[u8]| Watched { key: key.to_vec(), database, version: Version::ZERO };
+        let watch = || Task::Watch(Watch::new(args.iter().skip(1).map(watched).collect()));
+        let begun = self.clients.begin_task(&mut self.env.context, self.connection_id, watch);
+        if begun {
+            self.clients.connections.add_gathered_bytes(self.connection_id, bytes);
+        }
+        begun
+    }
+}

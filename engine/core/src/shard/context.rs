@@ -1,0 +1,154 @@
+//! State that all parts of a shard share: identity, time, membership, settings and counters.
+
+pub(crate) mod control;
+pub(crate) mod members;
+pub(crate) mod memory;
+pub(crate) mod settings;
+pub(crate) mod slowlog;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use piccolo_schema::ids::{ClusterId, NodeId, Slot};
+use piccolo_schema::time::{Moment, Now, UnixMillis};
+use piccolo_store::KeyHasher;
+
+use crate::stats::counters::{Counters, Proto, SharedCounters};
+use crate::stats::info::InfoGauges;
+use control::{Action, ShardConfig};
+use members::{Members, TargetPlacement};
+use memory::MemoryLimit;
+use settings::{Acks, ListenerSettings, Setting, Settings};
+use slowlog::Slowlog;
+
+/// State that all parts of a shard share.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) me: NodeId,
+    /// The index of this shard, and the number of shards in the node.
+    pub(crate) index: u16,
+    pub(crate) shards: u16,
+    pub(crate) cluster: ClusterId,
+    pub(crate) hasher: KeyHasher,
+    pub(crate) now: Now,
+    pub(crate) started: Moment,
+    pub(crate) started_wall: UnixMillis,
+    pub(crate) members: Arc<Members>,
+    pub(crate) target: Arc<TargetPlacement>,
+    pub(crate) settings: Settings,
+    pub(crate) memory: MemoryLimit,
+
+    pub(crate) counters: Counters,
+    pub(crate) slowlog: Slowlog,
+    /// The published counters of every shard of the node, by shard index.
+    pub(crate) shared: Arc<[SharedCounters]>,
+    /// Pending actions for the thread that drives the shard.
+    pub(crate) actions: VecDeque<Action>,
+}
+
+impl Context {
+    /// Creates the context of a shard that belongs to no cluster yet.
+    pub(crate) fn new(config: ShardConfig, now: Now) -> Self {
+        let ShardConfig { index, me, password, limits, memory_max, policy, acks, shared } = config;
+        let shards = shared.len() as u16;
+        let mut context = Self {
+            me,
+            index,
+            shards,
+            cluster: ClusterId::NONE,
+            hasher: KeyHasher::new(ClusterId::NONE),
+            now,
+            started: now.moment,
+            started_wall: now.wall,
+            members: Arc::default(),
+            target: Arc::default(),
+            settings: Settings {
+                limits,
+                password,
+                listeners: ListenerSettings::default(),
+                acks,
+                disk: None,
+            },
+            memory: MemoryLimit::new(memory_max, policy),
+            counters: Counters::default(),
+            slowlog: Slowlog::new(index, shards),
+            shared,
+            actions: VecDeque::new(),
+        };
+        context.counters.tally.databases = context.published().databases.clone();
+        context.update_memory_limit();
+        context
+    }
+
+    /// Enters `cluster`, whose id also seeds the key hasher.
+    pub(crate) fn enter(&mut self, cluster: ClusterId) {
+        (self.cluster, self.hasher) = (cluster, KeyHasher::new(cluster));
+    }
+
+    /// Whether the node has not entered a cluster yet. This corresponds to Redis' LOADING state.
+    pub(crate) fn is_loading(&self) -> bool {
+        !self.cluster.is_some()
+    }
+
+    /// Whether the node is still replaying its WAL.
+    pub(crate) fn is_replaying_wal(&self) -> bool {
+        self.is_loading() && self.settings.disk.is_some()
+    }
+
+    /// How many followers hold each acknowledged write.
+    pub(crate) fn acknowledging_followers(&self) -> usize {
+        let owners = self.target.placement.owners(Slot::default()).len();
+        if self.settings.acks == Acks::Majority { owners / 2 } else { 0 }
+    }
+
+    /// Replaces the membership, and returns the previous one.
+    pub(crate) fn replace_members(&mut self, members: Arc<Members>) -> Arc<Members> {
+        let before = std::mem::replace(&mut self.members, members);
+        self.update_memory_limit();
+        before
+    }
+
+    pub(crate) fn change_setting(&mut self, setting: &Setting) {
+        match setting {
+            Setting::MemoryMax(bytes) => self.memory.node_bytes_max = *bytes,
+            Setting::Policy(policy) => self.memory.policy = *policy,
+            Setting::Password(password) => self.settings.password.clone_from(password),
+            Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,
+            Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
+        }
+        self.update_memory_limit();
+    }
+
+    pub(crate) fn update_memory_limit(&mut self) {
+        self.memory.update_derived(&self.members, self.settings.limits);
+        self.measure_memory();
+        self.published().memory_bytes_max.set(self.memory.node_bytes_max as u64);
+        self.published().evicts.set(u64::from(self.memory.policy.evicts()));
+    }
+
+    /// This shard's counters as other threads see them.
+    #[inline]
+    pub(crate) fn published(&self) -> &SharedCounters {
+        &self.shared[usize::from(self.index)]
+    }
+
+    /// Queues a warning for the server log.
+    pub(crate) fn warn(&mut self, text: String) {
+        self.actions.push_back(Action::Warn(text));
+    }
+
+    /// Samples the command and byte rates, and the peak memory use.
+    pub(crate) fn sample_rates(&mut self) {
+        let Counters { commands, received, sent, .. } = &self.counters;
+        let client_bytes =
+            |bytes: &[u64]| bytes[Proto::Resp as usize] + bytes[Proto::Native as usize];
+        let counts = [*commands, client_bytes(received), client_bytes(sent)];
+        let rates = self.counters.calls.rate_meter.sample(self.now.moment, counts);
+        let bytes: u64 = self.shared.iter().map(|shared| shared.bytes.get()).sum();
+        let InfoGauges { rates: pace, bytes_peak, .. } = self.published().info();
+        bytes_peak.set(bytes.max(bytes_peak.get()));
+        for (gauge, pace) in pace.iter().zip(rates.into_iter().flatten()) {
+            gauge.set(pace);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The node's memory limit, as one shard tracks it. The limit applies to the sum of all shards, so
+//! each shard may use what the others leave free.
+
+use std::cell::Cell;
+
+use piccolo_resp::parse::Limits;
+use piccolo_store::Policy;
+
+use super::Context;
+use super::members::Members;
+
+/// Between measurements, all shards together grow by at most the limit divided by this.
+const UNMEASURED_DIVISOR: usize = 256;
+
+/// The node's memory limit, and the values derived from it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemoryLimit {
+    /// The node's limit for entries, in bytes; 0 for no limit.
+    pub(crate) node_bytes_max: usize,
+    pub(crate) policy: Policy,
+    /// The smallest limit of any node in the cluster, since any node may have to take a replica.
+    pub(crate) smallest_node_bytes: usize,
+    /// The size limit for one value. With eviction a value must fit on every node, or all other
+    /// entries would be evicted for it in vain.
+    pub(crate) value_bytes_max: usize,
+    /// Bytes in the other shards at the last measurement.
+    sibling_bytes: Cell<usize>,
+    /// The size of this shard at which it measures again.
+    measure_at_bytes: Cell<usize>,
+}
+
+impl MemoryLimit {
+    pub(super) fn new(node_bytes_max: usize, policy: Policy) -> Self {
+        Self { node_bytes_max, policy, ..Self::default() }
+    }
+
+    /// The node's limit for entries, in bytes; `usize::MAX` without a limit.
+    pub(crate) fn limit(&self) -> usize {
+        if self.node_bytes_max == 0 { usize::MAX } else { self.node_bytes_max }
+    }
+
+    /// Recomputes the values that are derived from the limit and the policy.
+    pub(super) fn update_derived(&mut self, members: &Members, limits: Limits) {
+        let elsewhere = members.least_room.map_or(usize::MAX, |peer_limit| peer_limit as usize);
+        self.smallest_node_bytes = self.limit().min(elsewhere);
+        let fitting = if self.policy.evicts() { self.smallest_node_bytes } else { usize::MAX };
+        self.value_bytes_max = limits.bulk_bytes_max.min(fitting);
+    }
+}
+
+impl Context {
+    /// Whether the node is above its memory limit.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.may_be_full() && self.measure_memory() > self.memory.limit()
+    }
+
+    /// The cheap part of [`Self::is_full`], which reads no counters of other shards.
+    #[inline]
+    pub(crate) fn may_be_full(&self) -> bool {
+        self.counters.tally.bytes() >= self.memory.measure_at_bytes.get()
+    }
+
+    /// Bytes of entries in the node, using the last measurement for the other shards.
+    pub(crate) fn node_bytes(&self) -> usize {
+        self.counters.tally.bytes() + self.memory.sibling_bytes.get()
+    }
+
+    /// Publishes the bytes of this shard and reads those of the others. Returns their sum.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn measure_memory(&self) -> usize {
+        let (own, limit) = (self.counters.tally.bytes(), self.memory.limit());
+        self.published().bytes.set(own as u64);
+        let all = self.shared.iter().map(|shard| shard.bytes.get() as usize).sum::<usize>();
+        let siblings = all - own;
+        self.memory.sibling_bytes.set(siblings);
+        self.memory
+            .measure_at_bytes
+            .set(limit.saturating_sub(siblings).min(own + self.measure_interval_bytes()));
+        all
+    }
+
+    /// Bytes by which this shard may grow between two measurements.
+    pub(crate) fn measure_interval_bytes(&self) -> usize {
+        self.memory.limit() / UNMEASURED_DIVISOR / usize::from(self.shards)
+    }
+}

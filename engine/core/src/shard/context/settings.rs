@@ -1,0 +1,91 @@
+//! Settings that an operator gives at startup or changes at run time.
+
+use std::fmt;
+use std::str::FromStr;
+
+use piccolo_resp::parse::Limits;
+use piccolo_store::Policy;
+use piccolo_wal::DiskSettings;
+
+/// All settings except those for [memory](super::memory) and the [slow log](super::slowlog).
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// Size limits for commands.
+    pub(crate) limits: Limits,
+    /// The password that clients must give, if any.
+    pub(crate) password: Option<Vec<u8>>,
+    pub(crate) listeners: ListenerSettings,
+    pub(crate) acks: Acks,
+    pub(crate) disk: Option<DiskSettings>,
+}
+
+impl Settings {
+    /// Whether these credentials authenticate a client.
+    pub(crate) fn accepts_credentials(&self, user: &[u8], password: &[u8]) -> bool {
+        let Some(expected) = &self.password else { return user == b"default" };
+        // Constant-time comparison: a wrong password takes as long as the right one.
+        let differing = expected.iter().zip(password).fold(0, |sum, (a, b)| sum | (a ^ b));
+        user == b"default" && expected.len() == password.len() && differing == 0
+    }
+}
+
+/// A run-time change of one setting.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Setting {
+    /// The node's memory limit for entries, in bytes; 0 for no limit.
+    MemoryMax(usize),
+    /// The eviction policy.
+    Policy(Policy),
+    /// The password that clients must give, if any.
+    Password(Option<Vec<u8>>),
+    /// The slow log's threshold for a turn, in microseconds; negative disables the slow log.
+    SlowlogSlowerThan(i64),
+    /// The maximum length of each shard's slow log.
+    SlowlogEntriesMax(usize),
+}
+
+/// Settings of the client listeners, which CONFIG reports and checks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ListenerSettings {
+    /// The maximum number of client connections.
+    pub clients_max: u32,
+    /// Whether the listeners are reachable from other machines.
+    pub open: bool,
+}
+
+impl Default for ListenerSettings {
+    fn default() -> Self {
+        Self { clients_max: 10_000, open: false }
+    }
+}
+
+/// When a write is acknowledged to its client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Acks {
+    /// Once a majority of the replicas holds it, so that no single crash loses it.
+    #[default]
+    Majority,
+    /// As soon as the leader has applied it. A crash in the next few milliseconds may lose it.
+    Leader,
+}
+
+impl FromStr for Acks {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "majority" => Ok(Self::Majority),
+            "leader" => Ok(Self::Leader),
+            _ => Err("write majority or leader, such as majority"),
+        }
+    }
+}
+
+impl fmt::Display for Acks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Majority => "majority",
+            Self::Leader => "leader",
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! The shard's environment: context, mesh and peers, which the higher parts borrow for one call.
+
+use piccolo_ring::group::Presence;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::link::Outcome;
+
+use crate::shard::context::Context;
+use crate::shard::mesh::Mesh;
+use crate::shard::mesh::answers::Answer;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::work::{Requester, ReturnAddress, Source};
+use crate::shard::peers::Peers;
+
+/// The lower parts of a shard: shared state, and the channels to sibling shards and other nodes.
+#[derive(Debug)]
+pub(crate) struct ShardEnv {
+    pub(crate) context: Context,
+    pub(crate) mesh: Mesh,
+    pub(crate) peers: Peers,
+    /// The buffers of the long commands being executed, so that values can share them without a
+    /// copy.
+    pub(crate) lender: Lender,
+}
+
+impl ShardEnv {
+    pub(crate) fn new(context: Context) -> Self {
+        let mesh = Mesh::new(context.index, context.shards);
+        Self { context, mesh, peers: Peers::new(), lender: Lender::default() }
+    }
+
+    /// This shard as the source of a request.
+    #[inline]
+    pub(crate) fn source(&self) -> Source {
+        Source { node: self.context.me, shard: self.context.index }
+    }
+
+    /// Sends an answer to its requester: directly on a link of this shard, or through the mesh.
+    #[inline]
+    pub(crate) fn answer(&mut self, requester: Requester, answer: Answer<'_>) {
+        match requester.address {
+            ReturnAddress::Link(link, id) if requester.shard == self.context.index => {
+                self.peers.answer(link, id, answer);
+            }
+            address => self.mesh.answers_for(requester.shard).push(address, answer),
+        }
+    }
+
+    /// Answers with a complete RESP reply.
+    pub(crate) fn reply(&mut self, requester: Requester, reply: &[u8]) {
+        self.answer(requester, Answer::Outcome(Outcome::Done(reply)));
+    }
+
+    /// Answers with a long reply, without copying it if the requester is on this node.
+    #[cold]
+    pub(crate) fn reply_long(&mut self, requester: Requester, reply: Vec<u8>) {
+        if requester.is_remote() {
+            self.reply(requester, &reply);
+        } else {
+            self.mesh.answers_for(requester.shard).push_long(requester.address, reply);
+        }
+    }
+
+    /// Answers with an error: the request was not executed.
+    #[cold]
+    pub(crate) fn refuse(&mut self, requester: Requester, error: ClusterError) {
+        self.reply(requester, &error.reply());
+    }
+
+    /// Whether another node is reachable, leaving or away, for deciding on migration steps.
+    pub(crate) fn presence(&self, node: NodeId) -> Presence {
+        if !self.peers.is_reachable(node) {
+            Presence::Away
+        } else if self.context.members.is_leaving(node) {
+            Presence::Leaving
+        } else {
+            Presence::Here
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The replica census: counts slots that are under-replicated, leaderless or without a quorum.
+//! Scanning every replica takes many milliseconds, so it runs in parts, and only after a change.
+
+mod followers;
+
+use std::time::Duration;
+
+use piccolo_ring::group::{Group, Presence};
+use piccolo_schema::ids::{NodeId, Slot, Version};
+use piccolo_schema::slot_message::Config;
+use piccolo_schema::time::Moment;
+use piccolo_store::slot_set::SlotSet;
+
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+use followers::Followers;
+
+/// The number of parts in which a shard's slots are scanned, each about a millisecond.
+const PARTS: usize = 16;
+
+/// Time between two parts.
+const PART_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The minimum time between the starts of two censuses. During rebalancing one is always due, and
+/// they may take 7 % of the shard's time.
+const CENSUS_INTERVAL_MIN: Duration = Duration::from_millis(250);
+
+/// The results of one census.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Counts {
+    with_quorum: u64,
+    short_of_replicas: u64,
+    under_replicated: u64,
+    leaderless: u64,
+    /// Slots whose count can change without a mark: a follower is catching up.
+    catching_up: u64,
+    stranded: u64,
+    stranded_keys: u64,
+}
+
+/// The progress of the census.
+#[derive(Debug, Default)]
+pub(crate) struct Census {
+    /// The index of the next slot to scan.
+    next: usize,
+    counts: Counts,
+    followers: Followers,
+    /// The nodes that were reachable at the last check, including this node, sorted.
+    reachable: Vec<NodeId>,
+    /// Something has changed since the current census began.
+    stale: bool,
+    /// When the current census began.
+    began: Moment,
+    /// When its next part is due.
+    due: Moment,
+}
+
+impl Census {
+    /// Requests a new census, because slots or their leaders have changed.
+    pub(super) fn invalidate(&mut self) {
+        self.stale = true;
+    }
+
+    /// Checks an unsettled slot for a lagging follower, which sets no mark by itself.
+    pub(super) fn check_for_lag(&mut self, slots: &Slots, env: &ShardEnv, slot: Slot) {
+        let lags = |group: &Group, node: NodeId| {
+            node != env.context.me && !group.is_synced(node) && env.peers.is_reachable(node)
+        };
+        let led = slots.group(slot).filter(|group| !self.stale && group.is_leader());
+        self.stale |=
+            led.is_some_and(|group| group.config().voters.iter().any(|node| lags(group, *node)));
+    }
+
+    /// When the census in progress continues.
+    pub(crate) fn deadline(&self) -> Moment {
+        if self.next > 0 { self.due } else { Moment::NEVER }
+    }
+
+    /// Scans the next part of the slots, if the published counts may be out of date.
+    /// `stranded_inactive` are the slots that would be recovered from an inactive replica here.
+    pub(crate) fn scan_next_part(
+        &mut self,
+        slots: &Slots,
+        env: &ShardEnv,
+        stranded_inactive: &SlotSet,
+        has_migrations: bool,
+    ) {
+        let mut reachable: Vec<NodeId> = env.peers.ids().collect();
+        reachable.retain(|node| env.presence(*node) != Presence::Away);
+        reachable.push(env.context.me);
+        reachable.sort_unstable();
+        self.stale |= reachable != self.reachable || has_migrations;
+        let now = env.context.now.moment;
+        let begins = self.stale && now >= self.began + CENSUS_INTERVAL_MIN;
+        if self.next > 0 || begins {
+            let begin = self.next;
+            if begin == 0 {
+                (self.stale, self.began) = (false, now);
+            }
+            self.due = now + PART_INTERVAL;
+            let end = slots.local_slots.len().min(begin + slots.local_slots.len().div_ceil(PARTS));
+            for slot_index in begin..end {
+                self.count_replicas(slots, &env.context, slot_index, &reachable);
+                let slot = slots.slot_at(slot_index);
+                if let Some(inactive) =
+                    slots.inactive_replica(slot).filter(|_| stranded_inactive.contains(slot))
+                {
+                    self.counts.stranded += 1;
+                    self.counts.stranded_keys += inactive.table.len() as u64;
+                }
+            }
+            self.next = end;
+            if end == slots.local_slots.len() {
+                self.publish(&env.context);
+            }
+        }
+        self.reachable = reachable;
+    }
+
+    fn publish(&mut self, context: &Context) {
+        let counts = std::mem::take(&mut self.counts);
+        self.next = 0;
+        let shared = context.published();
+        let is_peer = |node: &NodeId| context.members.peers.iter().any(|peer| peer.id == *node);
+        let behind = self.followers.behind().filter(is_peer);
+        let is_published = shared.followers_behind.try_publish(behind);
+        // A replica that catches up or finds its leader sets no mark.
+        self.stale |= !is_published || counts.catching_up + counts.leaderless > 0;
+        shared.slots_under_replicated.set(counts.under_replicated);
+        shared.slots_leaderless.set(counts.leaderless);
+        shared.slots_backed.set(counts.with_quorum);
+        shared.slots_short.set(counts.short_of_replicas);
+        shared.slots_stranded.set(counts.stranded);
+        shared.keys_stranded.set(counts.stranded_keys);
+    }
+
+    /// Counts the slot at `slot_index`.
+    fn count_replicas(
+        &mut self,
+        slots: &Slots,
+        context: &Context,
+        slot_index: usize,
+        reachable: &[NodeId],
+    ) {
+        let (slot, group) =
+            (slots.slot_at(slot_index), slots.local_slots[slot_index].group.as_deref());
+        let is_reachable = |node: NodeId| reachable.binary_search(&node).is_ok();
+        let has_quorum = group.is_some_and(|group| has_majority(group, &is_reachable));
+        let (counts, placement) = (&mut self.counts, &context.target.placement);
+        if let Some(group) = group.filter(|group| has_quorum && group.is_leader()) {
+            let replicas = self.followers.count(group, &is_reachable);
+            counts.with_quorum += 1;
+            counts.short_of_replicas += u64::from(replicas.current < placement.replicas());
+            counts.under_replicated += u64::from(replicas.complete < placement.replicas());
+            counts.catching_up += u64::from(replicas.is_catching_up);
+            return;
+        }
+        self.followers.forget(slot);
+        let Some(group) = group else { return };
+        if has_quorum {
+            let is_owner = placement.owners(slot).contains(&context.me);
+            // A new leader that cannot reach this replica is known only from the routes.
+            let follows = !slots.is_behind_route(group) && is_reachable(group.leader());
+            counts.leaderless += u64::from(is_owner && !follows);
+        } else if recovering_node(group, &is_reachable) == Some(context.me) {
+            counts.stranded += 1;
+            counts.stranded_keys += slots.local_slots[slot_index].table.len() as u64;
+        }
+    }
+}
+
+fn has_majority(group: &Group, is_reachable: &dyn Fn(NodeId) -> bool) -> bool {
+    let live = group.config().voters.iter().filter(|voter| is_reachable(**voter)).count();
+    live > 0 && live >= group.config().majority()
+}
+
+/// The node that would recover the slot if all unreachable nodes were removed: the first reachable
+/// one. If the replicas differ, the most recent one recovers it instead.
+fn recovering_node(group: &Group, is_reachable: &dyn Fn(NodeId) -> bool) -> Option<NodeId> {
+    let Config { voters, learners, .. } = group.config();
+    let first = voters.iter().chain(learners).copied().find(|node| is_reachable(*node));
+    first.filter(|_| group.last() > Version::ZERO)
+}

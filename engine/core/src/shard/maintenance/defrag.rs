@@ -1,0 +1,196 @@
+//! Active defragmentation, which returns the memory between entries to the operating system.
+//!
+//! While the process uses much more memory than its data, each shard scans its tables and moves
+//! entries out of sparsely used pages. It does a little every millisecond, so that clients do not
+//! notice.
+
+use std::time::Duration;
+
+use piccolo_schema::time::Moment;
+use piccolo_store::Defragmenter;
+use piccolo_store::allocator;
+
+use crate::shard::context::Context;
+use crate::shard::slots::Slots;
+use crate::stats::counters::SharedCounters;
+
+/// The memory that a process needs besides its data: code, buffers and stacks.
+const PROGRAM_BYTES: u64 = 32 << 20;
+
+/// Fragmentation up to the data size divided by this is tolerated.
+const FRAGMENTATION_DIVISOR: u64 = 10;
+
+/// The work of one step, in bytes moved: about 100 us.
+const STEP_BYTES: usize = 128 << 10;
+
+/// The work of one step if the process uses about twice its data size or more, and so risks an OOM
+/// kill.
+const STEP_BYTES_MAX: usize = 8 * STEP_BYTES;
+
+/// Time between two steps.
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Skipping this many empty tables takes as long as moving [`STEP_BYTES`].
+const EMPTY_TABLES_MAX: usize = 512;
+
+/// A round has moved little if it moved less than the data size divided by this.
+const MOVED_LITTLE_DIVISOR: usize = 64;
+
+/// The pause after a round that moved little, since the unused memory is elsewhere. It ends early
+/// if the process grows.
+const LONG_PAUSE: Duration = Duration::from_secs(30);
+
+/// That pause is at least this multiple of the round's duration, so that repeated scans of many
+/// entries do not occupy a CPU.
+const LONG_PAUSE_FACTOR: u32 = 10;
+
+/// The pause after any other round, so that the freed memory is returned first.
+const SHORT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The progress of a shard's defragmentation.
+#[derive(Debug)]
+pub(crate) struct Defrag {
+    mover: Defragmenter,
+    /// The current slot, and the lowest database in it that is not finished.
+    slot_index: usize,
+    database: u8,
+    /// When the next step is due; never if no round is in progress.
+    pub(crate) due: Moment,
+    began: Moment,
+    /// The work of each step, in bytes.
+    step_bytes: usize,
+    /// No round starts before this time, unless the process grows.
+    paused_until: Moment,
+    /// The resident size of the process when the last round ended.
+    last_resident_bytes: u64,
+}
+
+impl Defrag {
+    /// Creates the state with no round in progress.
+    pub(crate) fn new() -> Self {
+        Self {
+            mover: Defragmenter::default(),
+            slot_index: 0,
+            database: 0,
+            due: Moment::NEVER,
+            began: Moment(0),
+            step_bytes: 0,
+            paused_until: Moment(0),
+            last_resident_bytes: 0,
+        }
+    }
+
+    /// Starts a round over all tables if that may return memory.
+    #[cold]
+    pub(crate) fn start_if_fragmented(&mut self, context: &Context) {
+        let resident = resident_bytes(context);
+        self.step_bytes = step_bytes(context.shared.iter().map(held_bytes).sum(), resident);
+        let grows =
+            resident > self.last_resident_bytes + self.last_resident_bytes / FRAGMENTATION_DIVISOR;
+        let is_paused = context.now.moment < self.paused_until && !grows;
+        if self.due == Moment::NEVER && self.step_bytes > 0 && !is_paused {
+            (self.began, self.due) = (context.now.moment, context.now.moment);
+        }
+    }
+
+    /// Does the next step of a round.
+    #[cold]
+    pub(crate) fn step(&mut self, slots: &mut Slots, context: &Context) {
+        let resident = resident_bytes(context);
+        let Self {
+            mover,
+            slot_index,
+            database,
+            due,
+            began,
+            step_bytes,
+            paused_until,
+            last_resident_bytes,
+        } = self;
+        let (mut work, mut empty) = ((*step_bytes).max(STEP_BYTES), 0);
+        while work > 0 && empty < EMPTY_TABLES_MAX {
+            let Some(local_slot) = slots.local_slots.get_mut(*slot_index) else {
+                allocator::release_free_memory();
+                let moved_little =
+                    mover.moved < context.counters.tally.bytes() / MOVED_LITTLE_DIVISOR;
+                let long_pause =
+                    LONG_PAUSE.max(context.now.moment.since(*began) * LONG_PAUSE_FACTOR);
+                *paused_until =
+                    context.now.moment + if moved_little { long_pause } else { SHORT_PAUSE };
+                (*slot_index, *due, *last_resident_bytes, mover.moved) =
+                    (0, Moment::NEVER, resident, 0);
+                return;
+            };
+            if let Some(next) = local_slot.table.next_from(*database) {
+                let passed = local_slot
+                    .table
+                    .change_uncounted(next, |table| mover.advance(table, &mut work));
+                *database = next.number() + u8::from(passed);
+            } else {
+                empty += usize::from(*database == 0);
+                (*slot_index, *database) = (*slot_index + 1, 0);
+            }
+        }
+        *due = context.now.moment + STEP_INTERVAL;
+    }
+}
+
+/// The work of each step for `held` bytes of data in a process of `resident` bytes. It is zero
+/// unless much of the memory is unused.
+fn step_bytes(held: u64, resident: u64) -> usize {
+    let unused = resident.saturating_sub(PROGRAM_BYTES + held);
+    let shares = (unused * FRAGMENTATION_DIVISOR).checked_div(held).unwrap_or(0) as usize;
+    shares.saturating_mul(STEP_BYTES).min(STEP_BYTES_MAX)
+}
+
+/// A shard's bytes that defragmentation cannot return. WAL blocks count twice, because their
+/// buffers grow by doubling.
+fn held_bytes(shared: &SharedCounters) -> u64 {
+    shared.bytes.get() + shared.clients_bytes.get() + 2 * shared.wal.backlog_bytes.get()
+}
+
+/// The last reported resident size of the process.
+fn resident_bytes(context: &Context) -> u64 {
+    context.published().info().process.resident_bytes.get()
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::time::{Now, UnixMillis};
+
+    use super::*;
+    use crate::shard::testing::{connect, leader};
+    use crate::shard::turn::TICK_INTERVAL;
+    use crate::shard::{Shard, task};
+
+    /// Reports this resident size and advances 50 ms. Returns whether a round is in progress.
+    fn wait(shard: &mut Shard, resident: u64) -> bool {
+        shard.set_process_stats([1, resident, 0, 0]);
+        let Now { moment, wall } = shard.env.context.now;
+        shard.set_now(Now { moment: moment + TICK_INTERVAL, wall });
+        shard.turn();
+        shard.maintenance.defrag.due != Moment::NEVER
+    }
+
+    #[test]
+    fn a_round_starts_when_memory_is_fragmented_and_ends() {
+        let mut shard = leader(Now { moment: Moment(1), wall: UnixMillis(1) });
+        let client = connect(&mut shard);
+        for number in 0..5000_u32 {
+            let words = [&b"SET"[..], &number.to_be_bytes(), &[b'v'; 1000]];
+            shard.received(client, &task::command(&words));
+            shard.turn();
+            shard.sent(client, 5);
+        }
+        wait(&mut shard, 0);
+        assert!(!wait(&mut shard, PROGRAM_BYTES + 5_000_000), "it holds as much");
+        shard.env.context.published().wal.backlog_bytes.set(1_000_000);
+        assert!(!wait(&mut shard, PROGRAM_BYTES + 7_000_000), "the rest waits for the disk");
+        shard.env.context.published().wal.backlog_bytes.set(0);
+        assert!(wait(&mut shard, PROGRAM_BYTES + 7_000_000), "a million bytes are idle");
+        assert!(shard.deadline() <= shard.env.context.now.moment + STEP_INTERVAL);
+        let steps = (0..10_000).take_while(|_| wait(&mut shard, PROGRAM_BYTES + 7_000_000)).count();
+        assert!((20..2000).contains(&steps), "{steps} steps");
+        assert!(!wait(&mut shard, PROGRAM_BYTES + 7_000_000), "the next one begins later");
+    }
+}

@@ -1,0 +1,264 @@
+//! Warnings about data loss and recovery, batched into one log line for each kind. Hundreds of
+//! slots are lost together, and a shard discovers them over several scans.
+
+use std::time::Duration;
+
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+use piccolo_text::plural::count_phrase;
+
+use crate::shard::context::Context;
+
+/// The warning is logged after this long without a further loss. It is longer than the time between
+/// two scans for leaderless slots.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+
+/// The longest that a warning is delayed while losses continue.
+const WARNING_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// The number of slots, the lowest and highest of them, and the keys that this node had in them.
+#[derive(Debug, Default)]
+struct SlotSummary {
+    count: usize,
+    bounds: Option<(Slot, Slot)>,
+    keys: usize,
+}
+
+impl SlotSummary {
+    fn add(&mut self, slot: Slot, keys: usize) {
+        self.count += 1;
+        let (first, last) = self.bounds.unwrap_or((slot, slot));
+        self.bounds = Some((first.min(slot), last.max(slot)));
+        self.keys += keys;
+    }
+
+    /// A description of the slots, and the matching word `singular` or `plural`; `None` without
+    /// slots.
+    fn describe<'a>(&self, singular: &'a str, plural: &'a str) -> Option<(String, &'a str)> {
+        self.bounds.map(|(first, last)| match self.count {
+            1 => (format!("slot {first}"), singular),
+            count => (format!("{count} slots, {first} and {last} among them,"), plural),
+        })
+    }
+}
+
+/// Losses that have not been logged yet.
+#[derive(Debug, Default)]
+pub(crate) struct Losses {
+    recreated: SlotSummary,
+    recovered: SlotSummary,
+    incomplete: SlotSummary,
+    unverified: SlotSummary,
+    taken_over: SlotSummary,
+    undecodable: SlotSummary,
+    /// When the first and the last of them were recorded.
+    recorded_at: Option<(Moment, Moment)>,
+}
+
+impl Losses {
+    /// Records a slot that is recreated empty here.
+    pub(super) fn record_recreated(&mut self, slot: Slot, now: Moment) {
+        self.recreated.add(slot, 0);
+        self.record_time(now);
+    }
+
+    /// Records a slot that is recovered from this node's replica, which has every acknowledged
+    /// write.
+    pub(crate) fn record_recovered(&mut self, slot: Slot, keys: usize, now: Moment) {
+        self.recovered.add(slot, keys);
+        self.record_time(now);
+    }
+
+    /// Counts and records a slot that is recovered from this node's replica, although lost replicas
+    /// may have had later acknowledged writes.
+    pub(super) fn record_incomplete(&mut self, context: &mut Context, slot: Slot, keys: usize) {
+        context.counters.slots_lost += 1;
+        self.incomplete.add(slot, keys);
+        self.record_time(context.now.moment);
+    }
+
+    /// Counts and records a slot that continues with a node that restarted without its data, while
+    /// the third replica is unreachable.
+    pub(super) fn record_unverified(&mut self, context: &mut Context, slot: Slot) {
+        context.counters.slots_lost += 1;
+        self.unverified.add(slot, 0);
+        self.record_time(context.now.moment);
+    }
+
+    /// Records a slot that other nodes took over without this node's writes, and its keys here.
+    pub(super) fn taken_over(&mut self, slot: Slot, keys: usize, now: Moment) {
+        self.taken_over.add(slot, keys);
+        self.record_time(now);
+    }
+
+    /// Records a slot for which this node cannot decode a change or a snapshot chunk.
+    pub(super) fn undecodable(&mut self, slot: Slot, now: Moment) {
+        self.undecodable.add(slot, 0);
+        self.record_time(now);
+    }
+
+    fn record_time(&mut self, now: Moment) {
+        let (first, _) = self.recorded_at.unwrap_or((now, now));
+        self.recorded_at = Some((first, now));
+    }
+
+    /// Returns the warnings that are due: one line for each kind of loss.
+    pub(crate) fn take_due_warnings(&mut self, shard: u16, now: Moment) -> Vec<String> {
+        let Some((first, last)) = self.recorded_at else { return Vec::new() };
+        if now.since(last) < QUIET_PERIOD && now.since(first) < WARNING_DELAY_MAX {
+            return Vec::new();
+        }
+        let Self {
+            recreated,
+            recovered,
+            incomplete,
+            unverified,
+            taken_over: overtaken,
+            undecodable,
+            ..
+        } = std::mem::take(self);
+        let lines = [
+            recreated_warning(shard, &recreated),
+            recovered_warning(shard, &recovered),
+            incomplete_warning(shard, &incomplete),
+            unverified_warning(shard, &unverified),
+            taken_over_warning(shard, &overtaken),
+            undecodable_warning(shard, &undecodable),
+        ];
+        lines.into_iter().flatten().collect()
+    }
+}
+
+/// The warning for slots that were recreated empty.
+fn recreated_warning(shard: u16, recreated: &SlotSummary) -> Option<String> {
+    let (slots, they) = recreated.describe("it is", "they are")?;
+    Some(format!(
+        "DATA LOST: shard {shard} had {slots} whose only replica was on nodes that are gone; \
+         {they} recreated empty here"
+    ))
+}
+
+/// The warning for slots that were recovered after losing their other replicas.
+fn recovered_warning(shard: u16, recovered: &SlotSummary) -> Option<String> {
+    let (slots, they) = recovered.describe("it continues", "they continue")?;
+    Some(format!(
+        "shard {shard}: {slots} lost the majority of replicas; {they} here, in a new era, with the \
+         {} that this node holds",
+        count_phrase(recovered.keys, "key", "keys")
+    ))
+}
+
+/// The warning for slots that were recovered from a replica that may be behind.
+fn incomplete_warning(shard: u16, incomplete: &SlotSummary) -> Option<String> {
+    let recovered_warning = recovered_warning(shard, incomplete)?;
+    Some(format!(
+        "DATA LOST (possibly): {recovered_warning}; if only the lost replicas held acknowledged \
+         writes, those are missing"
+    ))
+}
+
+/// The warning for slots that continue with an unverified successor.
+fn unverified_warning(shard: u16, unverified: &SlotSummary) -> Option<String> {
+    let (slots, continues) = unverified.describe("continues", "continue")?;
+    Some(format!(
+        "DATA LOST (possibly): shard {shard}: {slots} {continues} here while one member is down \
+         and another has restarted without its data. Nothing is lost unless the restarted member \
+         has started more than once while this node was cut off: check its log"
+    ))
+}
+
+/// The warning for slots that other nodes took over while this node was partitioned or paused.
+fn taken_over_warning(shard: u16, taken_over: &SlotSummary) -> Option<String> {
+    let &SlotSummary { count, keys, bounds: Some(_) } = taken_over else { return None };
+    let lost = if keys == 0 { "" } else { "DATA LOST: " };
+    Some(format!(
+        "{lost}shard {shard}: other nodes took over {} while this node was unreachable; {} here",
+        count_phrase(count, "slot", "slots"),
+        count_phrase(keys, "key is dropped", "keys are dropped"),
+    ))
+}
+
+/// The warning for slots whose changes or snapshots this node cannot decode.
+fn undecodable_warning(shard: u16, undecodable: &SlotSummary) -> Option<String> {
+    let (slots, is_or_are) = undecodable.describe("is", "are")?;
+    Some(format!(
+        "shard {shard}: {slots} {is_or_are} not replicated here while the data that other nodes \
+         send cannot be read: if this node is older than the others, upgrade it"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slot(number: u16) -> Slot {
+        Slot::new(number).unwrap()
+    }
+
+    fn after(milliseconds: u64) -> Moment {
+        Moment(7) + Duration::from_millis(milliseconds)
+    }
+
+    #[test]
+    fn a_single_lost_slot_is_reported_in_the_singular() {
+        let mut losses = Losses::default();
+        losses.record_recreated(slot(7), after(0));
+        losses.record_recovered(slot(8), 1, after(0));
+        losses.taken_over(slot(9), 0, after(0));
+        losses.undecodable(slot(5), after(0));
+        assert_eq!(
+            losses.take_due_warnings(3, after(1000)),
+            [
+                "DATA LOST: shard 3 had slot 7 whose only replica was on nodes that are gone; it \
+                 is recreated empty here",
+                "shard 3: slot 8 lost the majority of replicas; it continues here, in a new era, \
+                 with the 1 key that this node holds",
+                "shard 3: other nodes took over 1 slot while this node was unreachable; 0 keys are \
+                 dropped here",
+                "shard 3: slot 5 is not replicated here while the data that other nodes send \
+                 cannot be read: if this node is older than the others, upgrade it"
+            ]
+        );
+        assert_eq!(losses.take_due_warnings(3, after(9000)), Vec::<String>::new(), "told once");
+    }
+
+    #[test]
+    fn a_takeover_is_data_loss_only_if_keys_were_dropped() {
+        let mut losses = Losses::default();
+        losses.taken_over(slot(1), 1, after(0));
+        losses.taken_over(slot(2), 0, after(0));
+        let warnings = losses.take_due_warnings(0, after(1000));
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(
+            warnings[0].starts_with("DATA LOST: shard 0: other nodes took over 2 slots"),
+            "{warnings:?}"
+        );
+        assert!(warnings[0].ends_with("was unreachable; 1 key is dropped here"), "{warnings:?}");
+    }
+
+    #[test]
+    fn slots_lost_in_consecutive_scans_make_one_line() {
+        let mut losses = Losses::default();
+        for scan in 0..10 {
+            let now = after(200 * u64::from(scan));
+            losses.record_recreated(slot(90 - scan), now);
+            losses.record_recovered(slot(200 + scan), 20, now);
+            assert_eq!(losses.take_due_warnings(0, now), Vec::<String>::new());
+        }
+        let warnings = losses.take_due_warnings(0, after(1800 + 1000));
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[0].contains("had 10 slots, 81 and 90 among them, whose"), "{warnings:?}");
+        assert!(warnings[1].contains("10 slots, 200 and 209 among them, lost"), "{warnings:?}");
+        assert!(warnings[1].contains("the 200 keys that"), "{warnings:?}");
+    }
+
+    #[test]
+    fn continuous_losses_are_reported_periodically() {
+        let mut losses = Losses::default();
+        let scans = (0..75).map(|scan| after(200 * scan)).filter(|now| {
+            losses.record_recreated(slot(1), *now);
+            !losses.take_due_warnings(0, *now).is_empty()
+        });
+        assert_eq!(scans.count(), 2, "in 15 s");
+    }
+}

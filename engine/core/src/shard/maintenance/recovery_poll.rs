@@ -1,0 +1,343 @@
+//! The recovery poll, for leaderless slots whose replicas may be on disk: every member reports what
+//! it holds, and the most recent replica recovers the slot. `docs/replication.md` explains why that
+//! is safe.
+
+mod answers;
+mod messages;
+mod surplus;
+mod verdict;
+mod window;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_ring::group::{Group, Lane, is_placeholder, placeholder_for};
+use piccolo_schema::ids::{NodeId, Slot, Term, Version};
+use piccolo_schema::slot_message::{Config, SlotMessage};
+use piccolo_schema::time::Moment;
+use piccolo_store::slot_set::SlotSet;
+
+use super::losses::Losses;
+use crate::shard::context::Context;
+use crate::shard::context::members::PollMode;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+use crate::shard::slots::activation::era_by_clock;
+use answers::replica_status;
+use messages::{ANSWER_VALIDITY, PollMessage, query_number_at};
+use surplus::SurplusReplicas;
+use verdict::{ReplicaStatus, Role, Verdict, may_lack_writes, tie_breaker, verdict};
+use window::QueryWindow;
+
+/// The number of parts in which a shard's slots are scanned, one every 50 ms.
+const PARTS: usize = 16;
+
+/// The delay before polling for a slot that has had a leader, so that an election can come first.
+const POLL_DELAY: Duration = Duration::from_secs(1);
+
+/// That delay while the last known leader is reachable, and so most likely still leads.
+const POLL_DELAY_LONG: Duration = Duration::from_secs(4);
+
+/// The recovery polls of a shard.
+#[derive(Debug, Default)]
+pub(super) struct RecoveryPolls {
+    /// The index of the next slot to scan.
+    next: usize,
+    /// The other members that are reachable.
+    reachable: Vec<NodeId>,
+    polls: BTreeMap<Slot, RecoveryPoll>,
+    /// Slots whose leader may have stepped down: it has polled about them, or a poll found no
+    /// leader.
+    leader_in_doubt: SlotSet,
+    /// Slots that this node would recover from an inactive replica if the unreachable members were
+    /// removed.
+    pub(super) stranded: SlotSet,
+    surplus: SurplusReplicas,
+    window: QueryWindow,
+}
+
+/// The recovery poll for one slot.
+#[derive(Debug)]
+struct RecoveryPoll {
+    /// When it starts, or started.
+    at: Moment,
+    has_begun: bool,
+    /// Answers are valid only while this is unchanged.
+    basis: PollBasis,
+    answers: Vec<(NodeId, ReplicaStatus)>,
+}
+
+/// The local replica's role, and the version of its config. For an inactive replica, its last
+/// version.
+type PollBasis = (Role, Version);
+
+impl RecoveryPolls {
+    /// Whether a poll is planned or running for a slot.
+    pub(super) fn has_poll(&self, slot: Slot) -> bool {
+        self.polls.contains_key(&slot)
+    }
+
+    /// Cancels all polls, because the membership has changed and their answers are invalid.
+    pub(super) fn cancel_all(&mut self) {
+        self.polls.clear();
+    }
+
+    /// Scans the next part of the slots, as far as earlier queries have been answered.
+    pub(super) fn scan_next_part(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        losses: &mut Losses,
+    ) {
+        let poll_members = &env.context.members.roll;
+        let has_all = poll_members.others.is_empty()
+            && env.context.published().slots_sole.get() == slots.local_slots.len() as u64;
+        if poll_members.calls == PollMode::Never || has_all {
+            self.polls.clear();
+            return;
+        }
+        self.reachable = poll_members
+            .others
+            .iter()
+            .copied()
+            .filter(|node| env.peers.is_reachable(*node))
+            .collect();
+        let (now, part) = (env.context.now.moment, slots.local_slots.len().div_ceil(PARTS));
+        for _ in 0..self.window.available(part, &self.reachable, now) {
+            let slot = slots.slot_at(self.next);
+            self.next = (self.next + 1) % slots.local_slots.len();
+            self.surplus.check_slot(slots, env, slot);
+            if self.needs_poll(slots, env, slot) {
+                self.query_members(slots, env, slot);
+                self.conclude(slots, env, slot, losses);
+            } else {
+                self.polls.remove(&slot);
+                self.mark_stranded(slots, slot, false);
+            }
+        }
+    }
+
+    /// Whether a slot may be leaderless, and this node may be the one to recover it.
+    fn needs_poll(&self, slots: &mut Slots, env: &ShardEnv, slot: Slot) -> bool {
+        let (poll_members, me) = (&env.context.members.roll, env.context.me);
+        let leader = slots.routes.get(slot).leader;
+        if poll_members.calls == PollMode::UntilRouted && leader.is_some() {
+            return false;
+        }
+        let reaches_all = self.reachable.len() == poll_members.others.len();
+        let is_led = self.reachable.contains(&leader);
+        match replica_status(slots, slot).role {
+            Role::Inactive => reaches_all || !is_led,
+            _ if !reaches_all => false,
+            Role::Absent => {
+                let yields = |node: &NodeId| {
+                    tie_breaker(slot, *node) < tie_breaker(slot, me)
+                        || poll_members.unaware.contains(node)
+                };
+                !is_led && poll_members.others.iter().all(yields)
+            }
+            Role::Follower => {
+                !is_led
+                    || slots.group(slot).map(Group::leader) != Some(leader)
+                    || self.leader_in_doubt.contains(slot)
+            }
+            Role::Leader => !slots.may_serve(&env.context, slots.slot_index(slot)),
+        }
+    }
+
+    /// Plans a poll for a slot, or queries the members that have not answered yet.
+    fn query_members(&mut self, slots: &Slots, env: &mut ShardEnv, slot: Slot) {
+        let (now, basis) = (env.context.now.moment, basis(slots, slot));
+        let delay = match slots.routes.get(slot).leader {
+            leader if self.reachable.contains(&leader) => POLL_DELAY_LONG,
+            NodeId::NONE => Duration::ZERO,
+            _ => POLL_DELAY,
+        };
+        let planned =
+            || RecoveryPoll { at: now + delay, has_begun: false, basis, answers: Vec::new() };
+        let poll = self.polls.entry(slot).or_insert_with(planned);
+        if !poll.is_valid(now, basis) {
+            *poll = planned();
+        }
+        if poll.at > now {
+            return;
+        }
+        if !poll.has_begun {
+            (poll.at, poll.has_begun) = (now, true);
+        }
+        let query = PollMessage::StatusQuery(env.context.members.roll.digest);
+        for node in self.reachable.iter().filter(|node| !poll.has_answer_of(**node)) {
+            env.peers.send(*node, Lane::Ordinary, query.message(slot, query_number_at(poll.at)));
+            self.window.queried(*node, slot, now);
+        }
+    }
+
+    /// Whether a message may belong to a recovery poll.
+    #[inline]
+    pub(super) fn may_concern(&self, message: &SlotMessage) -> bool {
+        message.term == Term(0) || !self.polls.is_empty()
+    }
+
+    /// Handles a message from another node. Returns true if it must not reach the local replica.
+    pub(super) fn receive_message(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        from: NodeId,
+        message: &SlotMessage,
+        losses: &mut Losses,
+    ) -> bool {
+        let (slot, poll_members) = (message.slot, &env.context.members.roll);
+        let Some((poll_message, number)) = PollMessage::decode(message) else { return false };
+        match poll_message {
+            PollMessage::StatusQuery(_)
+                if number == 0 && slots.inactive_replica(slot).is_none() =>
+            {
+                return false;
+            }
+            // One of the two nodes does not know all members, so the poll must not complete yet.
+            PollMessage::StatusQuery(digest) if number != 0 && digest != poll_members.digest => {}
+            PollMessage::StatusQuery(_) => {
+                if slots.group(slot).is_some_and(|group| group.leader() == from) {
+                    self.leader_in_doubt.insert(slot);
+                }
+                let answer = PollMessage::Status(replica_status(slots, slot)).message(slot, number);
+                env.peers.send(from, Lane::Ordinary, answer);
+            }
+            PollMessage::Status(held) => {
+                self.window.answered(from, slot, env.context.now.moment);
+                if let Some(poll) = self.polls.get_mut(&slot)
+                    && (number == query_number_at(poll.at) || poll_members.unaware.contains(&from))
+                    && poll.has_begun
+                    && !poll.has_answer_of(from)
+                {
+                    poll.answers.push((from, held));
+                    self.conclude(slots, env, slot, losses);
+                }
+            }
+            PollMessage::DurableQuery => answers::confirm_durable(slots, env, from, slot, number),
+            PollMessage::Durable => self.surplus.on_durable(slots, slot, number),
+        }
+        message.term == Term(0)
+    }
+
+    /// Acts on the result of a poll, once all reachable members have answered.
+    fn conclude(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, losses: &mut Losses) {
+        let (now, me) = (env.context.now.moment, env.context.me);
+        let Some(poll) = self.polls.get_mut(&slot).filter(|poll| poll.has_begun) else { return };
+        if !poll.is_valid(now, basis(slots, slot)) || !poll.has_answers_of(&self.reachable) {
+            return;
+        }
+        let is_complete = poll.has_answers_of(&env.context.members.roll.others);
+        let (own, mut all) = (replica_status(slots, slot), std::mem::take(&mut poll.answers));
+        // A node that does not support polls never starts one, so it must not win the tie-break.
+        all.retain(|(node, held)| {
+            held.is_active() || !env.context.members.roll.unaware.contains(node)
+        });
+        all.push((me, own));
+        let is_led = all.iter().any(|(_, held)| held.role == Role::Leader);
+        (poll.at, poll.has_begun) =
+            (now + if is_led { POLL_DELAY_LONG } else { POLL_DELAY }, false);
+        self.leader_in_doubt.set(slot, own.is_active() && !is_led);
+        let config = slots.group(slot).filter(|_| own.is_active()).map(Group::config);
+        let verdict = verdict(slot, me, config, &all);
+        let (wiped, target) = (&env.context.members.roll.wiped, &env.context.target);
+        let is_doubtful = may_lack_writes(config, &all, target.placement.replicas(), wiped)
+            || config.is_some_and(|config| may_have_missed_successor(&env.context, config));
+        self.mark_stranded(slots, slot, verdict == Verdict::Recover && !is_complete);
+        match verdict {
+            Verdict::Recover if is_complete => {
+                recover_slot(slots, env, slot, own, is_doubtful, losses);
+            }
+            Verdict::StepDown if is_complete => slots.discard(env, slots.slot_index(slot)),
+            _ => {}
+        }
+    }
+
+    fn mark_stranded(&mut self, slots: &mut Slots, slot: Slot, is_stranded: bool) {
+        if self.stranded.contains(slot) != is_stranded {
+            self.stranded.set(slot, is_stranded);
+            slots.marks.needs_recount.insert(slot);
+        }
+    }
+}
+
+/// Whether a voter that has lost its data may have committed writes with a successor that is gone
+/// too. The directory of that successor's node may lack those writes.
+fn may_have_missed_successor(context: &Context, config: &Config) -> bool {
+    let members = &context.members;
+    let is_gone = |voter| members.holder_of(voter).is_none_or(|node| members.over.contains(&node));
+    let is_wiped = |voter| {
+        let next_instance = members.holder_of(placeholder_for(voter));
+        members.roll.wiped.iter().any(|wiped| *wiped == voter || Some(*wiped) == next_instance)
+    };
+    let (placeholders, nodes): (Vec<NodeId>, Vec<NodeId>) =
+        config.voters.iter().partition(|voter| is_placeholder(**voter));
+    placeholders.into_iter().any(is_gone) && nodes.into_iter().any(is_wiped)
+}
+
+impl RecoveryPoll {
+    fn is_valid(&self, now: Moment, basis: PollBasis) -> bool {
+        self.basis == basis && (!self.has_begun || now < self.at + ANSWER_VALIDITY)
+    }
+
+    fn has_answer_of(&self, node: NodeId) -> bool {
+        self.answers.iter().any(|(from, _)| *from == node)
+    }
+
+    fn has_answers_of(&self, nodes: &[NodeId]) -> bool {
+        nodes.iter().all(|node| self.has_answer_of(*node))
+    }
+}
+
+fn basis(slots: &Slots, slot: Slot) -> PollBasis {
+    let held = replica_status(slots, slot);
+    (
+        held.role,
+        slots.group(slot).filter(|_| held.is_active()).map_or(held.position.last, Group::config_at),
+    )
+}
+
+/// Recovers a slot in a new era from the local replica `held`. `is_doubtful` means that the replica
+/// may lack acknowledged writes.
+fn recover_slot(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    slot: Slot,
+    held: ReplicaStatus,
+    is_doubtful: bool,
+    losses: &mut Losses,
+) {
+    let (slot_index, route, now) =
+        (slots.slot_index(slot), *slots.routes.get(slot), env.context.now);
+    let era = era_by_clock(route.era.max(held.position.era), now.wall);
+    let before = (era, route.term.max(held.position.last.term));
+    if held.is_active() {
+        let keys = slots.local_slots[slot_index].table.len();
+        let mut is_free = false;
+        // As for a vote: no previous leader may still hold a lease from this replica.
+        slots.with_group(env, slot_index, |group, grants, out| {
+            is_free = group.try_withdraw_grant(grants, out);
+        });
+        if !is_free {
+            return;
+        }
+        if is_doubtful {
+            losses.record_incomplete(&mut env.context, slot, keys);
+        } else {
+            losses.record_recovered(slot, keys, now.moment);
+        }
+        return slots.recover(env, slot_index, before);
+    }
+    if held.role == Role::Absent {
+        env.context.counters.slots_lost += 1;
+        losses.record_recreated(slot, now.moment);
+    } else if is_doubtful {
+        let keys = slots.inactive_replica(slot).map_or(0, |inactive| inactive.table.len());
+        losses.record_incomplete(&mut env.context, slot, keys);
+    }
+    if slots.group(slot).is_some() {
+        slots.discard(env, slot_index);
+    }
+    slots.create_slot(env, slot, Some(before));
+}

@@ -1,0 +1,72 @@
+//! Drops inactive replicas that this node should not hold. Each is dropped only once the slot is
+//! durable on its leader; otherwise a slot that has just migrated could be on no disk at a power
+//! loss.
+
+use std::collections::BTreeMap;
+
+use piccolo_ring::group::Lane;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+use piccolo_wal::position::SlotPosition;
+
+use super::messages::{ANSWER_VALIDITY, PollMessage, query_number_at};
+use crate::shard::context::members::TargetPlacement;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+
+/// The surplus inactive replicas of a shard: the position of each, and when to start querying its
+/// leader.
+#[derive(Debug, Default)]
+pub(super) struct SurplusReplicas(BTreeMap<Slot, (SlotPosition, Moment)>);
+
+impl SurplusReplicas {
+    /// Asks the slot's leader whether the slot is durable, if the inactive replica here is surplus.
+    pub(super) fn check_slot(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
+        let Some(position) = surplus_position(slots, env, slot) else {
+            self.0.remove(&slot);
+            return;
+        };
+        let now = env.context.now.moment;
+        // A poll that the leader answered before it received the slot must still find the replica
+        // here.
+        let seen = self.0.entry(slot).or_insert((position, now + ANSWER_VALIDITY));
+        if seen.0 != position {
+            *seen = (position, now + ANSWER_VALIDITY);
+        }
+        let leader = slots.routes.get(slot).leader;
+        if now < seen.1 || !env.peers.is_reachable(leader) {
+            return;
+        }
+        if env.context.members.roll.unaware.contains(&leader) {
+            slots.drop_inactive_replica(slot);
+        } else {
+            env.peers.send(
+                leader,
+                Lane::Ordinary,
+                PollMessage::DurableQuery.message(slot, query_number_at(seen.1)),
+            );
+        }
+    }
+
+    /// Handles the leader's confirmation, for query `number`, that the slot is durable.
+    pub(super) fn on_durable(&self, slots: &mut Slots, slot: Slot, number: u32) {
+        let queried = self.0.get(&slot).filter(|(_, since)| query_number_at(*since) == number);
+        if queried
+            .zip(slots.inactive_replica(slot))
+            .is_some_and(|((position, _), inactive)| *position == inactive.position)
+        {
+            slots.drop_inactive_replica(slot);
+        }
+    }
+}
+
+/// The position of the slot's inactive replica, if no snapshot will replace it.
+fn surplus_position(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<SlotPosition> {
+    let (position, route, me) =
+        (slots.inactive_replica(slot)?.position, slots.routes.get(slot), env.context.me);
+    let TargetPlacement { placement, settled, leaving, .. } = &*env.context.target;
+    // A stopping node stays on the ring, and a joining node is not on it yet: both keep everything.
+    let is_on_ring = placement.candidates().iter().any(|of| of.id == me);
+    let is_unwanted = *settled && is_on_ring != *leaving && !placement.owners(slot).contains(&me);
+    (is_unwanted || position.era_and_term() > (route.era, route.term)).then_some(position)
+}

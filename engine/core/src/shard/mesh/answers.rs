@@ -1,0 +1,83 @@
+//! Answers to work, collected in a list for the requesting shard.
+
+use std::ops::Range;
+
+use piccolo_schema::link::Outcome;
+use piccolo_schema::long_value::LongValue;
+use piccolo_schema::slot_message::Route;
+
+use super::work::ReturnAddress;
+
+/// Answers in the order given. Replies are stored back to back in one buffer.
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    items: Vec<(ReturnAddress, StoredAnswer)>,
+    replies: Vec<u8>,
+}
+
+/// One answer to work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Answer<'a> {
+    /// A reply, a redirect, or an unknown outcome.
+    Outcome(Outcome<'a>),
+    /// A long value, which is the whole reply.
+    Value(&'a LongValue),
+}
+
+#[derive(Debug)]
+enum StoredAnswer {
+    Done(Range<usize>),
+    LongReply(Vec<u8>),
+    Value(LongValue),
+    Redirected(Route),
+    Unknown,
+}
+
+impl Answers {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, address: ReturnAddress, answer: Answer<'_>) {
+        let stored = match answer {
+            Answer::Outcome(Outcome::Done(reply)) => {
+                let start = self.replies.len();
+                self.replies.extend_from_slice(reply);
+                StoredAnswer::Done(start..self.replies.len())
+            }
+            Answer::Outcome(Outcome::Bounced(route)) => StoredAnswer::Redirected(route),
+            Answer::Outcome(Outcome::Unknown) => StoredAnswer::Unknown,
+            Answer::Value(value) => StoredAnswer::Value(value.clone()),
+        };
+        self.items.push((address, stored));
+    }
+
+    /// Adds a reply that is too long to be copied.
+    #[cold]
+    pub(crate) fn push_long(&mut self, address: ReturnAddress, reply: Vec<u8>) {
+        self.items.push((address, StoredAnswer::LongReply(reply)));
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ReturnAddress, Answer<'_>)> {
+        self.items.iter().map(|(address, stored)| {
+            let outcome = match stored {
+                StoredAnswer::Done(range) => Outcome::Done(&self.replies[range.clone()]),
+                StoredAnswer::LongReply(reply) => Outcome::Done(reply),
+                StoredAnswer::Value(value) => return (*address, Answer::Value(value)),
+                StoredAnswer::Redirected(route) => Outcome::Bounced(*route),
+                StoredAnswer::Unknown => Outcome::Unknown,
+            };
+            (*address, Answer::Outcome(outcome))
+        })
+    }
+
+    /// Removes all answers. Returns the remaining capacity, in answers and in reply bytes.
+    #[inline]
+    pub(super) fn clear(&mut self) -> (usize, usize) {
+        self.items.clear();
+        self.replies.clear();
+        (self.items.capacity(), self.replies.capacity())
+    }
+}

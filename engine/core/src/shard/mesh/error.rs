@@ -1,0 +1,97 @@
+//! Errors that come from the cluster, not from a command. Redis clients know the codes, except
+//! UNKNOWN, which has no equivalent in Redis.
+
+use piccolo_resp::Reply;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::limits::BODY_BYTES_MAX;
+
+/// Why work has no regular reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum ClusterError {
+    /// The outcome of a write is unknown.
+    #[error(
+        "UNKNOWN this write may or may not have been executed: the slot's leader changed, or the \
+         link to it broke, before it replied. Read the key before you retry."
+    )]
+    Unknown,
+    /// A write timed out, so its outcome is unknown.
+    #[error(
+        "UNKNOWN this write may or may not have been executed: no reply came in time \
+         (--leader-wait). The slot's leader or a follower may be unreachable, or busy with a long \
+         command. Read the key before you retry."
+    )]
+    WriteTimeout,
+    /// A read got no answer.
+    #[error(
+        "CLUSTERDOWN the leader of the slot changed, or the link to it broke, before it replied. \
+         Nothing was changed; try again."
+    )]
+    ReadLost,
+    /// The link to the requesting node is full.
+    #[error(
+        "UNKNOWN the reply was dropped: 1 GiB of replies is already queued for the forwarding \
+         node. The command was executed, including any writes."
+    )]
+    ReplyDropped,
+    /// The slot has queued the maximum amount of work during a leader transfer.
+    #[error("BUSY too much work is waiting for this slot. Nothing was changed; try again.")]
+    Busy,
+    /// No leader accepted the command in time.
+    #[error(
+        "CLUSTERDOWN slot {0} has no leader that could be reached in time (--leader-wait). \
+         Nothing was changed; try again."
+    )]
+    NotServed(Slot),
+    /// A member with an older version would misread the command.
+    #[error("{}", piccolo_command::databases::OLD_MEMBER)]
+    OldMember,
+    /// A member with an older version does not support collections.
+    #[error("{}", piccolo_store::collection::CollectionError::OldMember)]
+    NoCollections,
+    /// A request of this many bytes does not fit into a frame.
+    #[error(
+        "ERR a request of {0} bytes exceeds the limit of {BODY_BYTES_MAX} between nodes. Nothing \
+         was changed; send less at once, or send it to the key's leader."
+    )]
+    RequestTooLong(usize),
+    /// A reply of this many bytes does not fit into a frame.
+    #[error(
+        "ERR the reply of {0} bytes exceeds the limit of {BODY_BYTES_MAX} between nodes. The \
+         command was executed, including any writes. Request fewer keys, or connect to the key's \
+         leader."
+    )]
+    ReplyTooLong(usize),
+}
+
+impl ClusterError {
+    /// The error encoded in RESP, like every answer.
+    #[cold]
+    pub(crate) fn reply(self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        Reply::new(&mut bytes, false).error(&self.to_string());
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_command::run::OUT_OF_MEMORY;
+
+    use super::ClusterError::{ReadLost, ReplyDropped, Unknown, WriteTimeout};
+    use super::*;
+    use crate::stats::calls::CallResult;
+
+    #[test]
+    fn a_reply_is_classified_by_its_error_code() {
+        for reply in ["+OK\r\n", "$-1\r\n", "_\r\n", "*1\r\n-ERR inside\r\n", ""] {
+            assert_eq!(CallResult::from_reply(reply.as_bytes()), CallResult::Ok, "{reply}");
+        }
+        let unserved = ClusterError::NotServed(Slot::default());
+        for text in [Unknown, WriteTimeout, ReadLost, ReplyDropped, unserved] {
+            assert_eq!(CallResult::from_reply(format!("-{text}").as_bytes()), CallResult::Unserved);
+        }
+        for text in [ClusterError::Busy.to_string().as_str(), OUT_OF_MEMORY, "ERR syntax error"] {
+            assert_eq!(CallResult::from_reply(format!("-{text}").as_bytes()), CallResult::Error);
+        }
+    }
+}

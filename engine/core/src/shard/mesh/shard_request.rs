@@ -1,0 +1,69 @@
+//! Requests to a shard itself, not to a slot. One command sends them to every shard of the node.
+
+use std::sync::Arc;
+
+use piccolo_command::script::cache::ScriptSha;
+use piccolo_schema::time::Moment;
+use piccolo_schema::watch::Poll;
+
+use crate::shard::context::settings::Setting;
+use crate::stats::calls::CallResult;
+
+/// A request to a shard itself, not to one of its slots.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum ShardRequest {
+    /// Return the CLIENT LIST lines of all connections, or of those with these client ids.
+    ListClients(Option<Vec<u64>>),
+    /// Close the matching connections and return their number.
+    KillClients(KillFilter),
+    /// Pause all commands of clients, or only writes.
+    PauseClients {
+        /// End of the pause, by this node's clock.
+        until: Moment,
+        /// Whether reads are paused too.
+        all: bool,
+    },
+    /// End the pause.
+    UnpauseClients,
+    /// Change settings.
+    ChangeSettings(Vec<Setting>),
+    /// Measure the node's memory and evict if it is short: the sender cannot free enough alone.
+    Evict,
+    /// CONFIG RESETSTAT: INFO subtracts this baseline from its counters.
+    SetBaseline(StatsBaseline),
+    /// Return at most this many of the latest slow log entries.
+    Slowlog(usize),
+    /// Return the number of slow log entries.
+    SlowlogLength,
+    /// Clear the slow log.
+    SlowlogReset,
+    /// Cache a script under its SHA-1 name.
+    CacheScript(ScriptSha, Arc<[u8]>),
+    /// Clear the script cache.
+    ClearScripts,
+    /// Return the shard's events for a watcher, as a frame.
+    Poll(Poll),
+}
+
+/// The filter of CLIENT KILL. A connection must match every given field.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct KillFilter {
+    pub(crate) id: Option<u64>,
+    /// The client's address; the next field is this node's address.
+    pub(crate) address: Option<String>,
+    pub(crate) local: Option<String>,
+    /// The filter names a client type that does not exist here.
+    pub(crate) matches_none: bool,
+    /// The client id to skip (SKIPME).
+    pub(crate) skip_id: Option<u64>,
+}
+
+/// The values of INFO's counters at the last CONFIG RESETSTAT. The counters themselves are never
+/// reset, because they have other readers.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct StatsBaseline {
+    /// In the order of INFO's fields; empty means all zero.
+    pub(crate) counts: Vec<u64>,
+    /// By command number and [`CallResult`]; empty means all zero.
+    pub(crate) calls: Vec<[u64; CallResult::ALL.len()]>,
+}

@@ -1,0 +1,108 @@
+//! Work: a request for the shard that holds a slot, with its requester and return address.
+
+use std::time::Duration;
+
+use piccolo_command::Command;
+use piccolo_command::run::any_command;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::link::{Request, RequestKind};
+use piccolo_schema::time::Moment;
+
+use crate::shard::transport::ConnectionId;
+
+/// Default time that a client waits for an answer. Longer than a failover or slot migration takes.
+pub const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Upper bound of the configurable leader wait. Every node keeps a fence for four times
+/// [`DEADLINE`], and no request may outlive a fence, although the largest request gets 8 s extra.
+pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A request for the shard that holds a slot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Work<'a> {
+    pub(crate) head: WorkHeader,
+    /// Complete commands in RESP.
+    pub(crate) body: &'a [u8],
+}
+
+/// The metadata of work: everything except its commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct WorkHeader {
+    /// The target slot.
+    pub(crate) slot: Slot,
+    /// The database in which the commands start.
+    pub(crate) database: Database,
+    /// A command, a transaction, or a query to the slot.
+    pub(crate) kind: RequestKind,
+    /// Whether the reply is encoded in RESP3.
+    pub(crate) resp3: bool,
+    /// The requester's redirect round for the slot when it sent the work.
+    pub(crate) fence: u32,
+    /// The requesting shard.
+    pub(crate) source: Source,
+    /// When the requester times out, by this node's clock. Executing the work later is useless.
+    pub(crate) deadline: Moment,
+}
+
+impl<'a> Work<'a> {
+    /// The work in a peer's request that arrived at `now`.
+    #[inline]
+    pub(crate) fn from_request(request: &Request<'a>, source: Source, now: Moment) -> Self {
+        let Request { id: _, slot, database, kind, resp3, fence, patience_ms, body } = *request;
+        let deadline = now + Duration::from_millis(u64::from(patience_ms));
+        Self { head: WorkHeader { slot, database, kind, resp3, fence, source, deadline }, body }
+    }
+
+    /// Whether any of its commands may change something.
+    pub(crate) fn writes(&self) -> bool {
+        any_command(self.head.kind, self.body, Command::is_write)
+    }
+
+    /// Whether any of its commands may write in another way than by deleting.
+    pub(crate) fn may_create(&self) -> bool {
+        any_command(self.head.kind, self.body, |one| one.is_write() && !one.only_deletes())
+    }
+
+    /// The request that forwards this work to a peer. The deadline is sent as a duration from
+    /// `now`, because nodes share no clock.
+    #[inline]
+    pub(crate) fn request(&self, id: u64, now: Moment) -> Request<'a> {
+        let WorkHeader { slot, database, kind, resp3, fence, source: _, deadline } = self.head;
+        let patience_ms = deadline.since(now).as_millis().min(u16::MAX.into()) as u16;
+        Request { id, slot, database, kind, resp3, fence, patience_ms, body: self.body }
+    }
+}
+
+/// The requesting shard, stable for the node's instance. Redirect rounds are counted per source.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Source {
+    /// The requesting node.
+    pub(crate) node: NodeId,
+    /// The shard's index in that node.
+    pub(crate) shard: u16,
+}
+
+/// Where the requesting shard delivers an answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReturnAddress {
+    /// To one of its own requests, by request id.
+    Own(u64),
+    /// Over one of its links, to the peer's request with this id.
+    Link(ConnectionId, u64),
+}
+
+/// The shard of this node that waits for an answer, and where it delivers the answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Requester {
+    /// This shard, or a sibling.
+    pub(crate) shard: u16,
+    pub(crate) address: ReturnAddress,
+}
+
+impl Requester {
+    /// Whether the answer is passed on to another node.
+    pub(crate) fn is_remote(self) -> bool {
+        matches!(self.address, ReturnAddress::Link(..))
+    }
+}

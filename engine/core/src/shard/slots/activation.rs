@@ -1,0 +1,172 @@
+//! Activates and deactivates replicas, and creates slots. An inactive replica is slot data that a
+//! node keeps while it is not in the slot's group. For each slot the WAL holds the state of the
+//! active replica, or else of the inactive one.
+
+use piccolo_ring::group::{Effect, Group};
+use piccolo_schema::ids::{Era, Slot, Term, Version};
+use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::Tables;
+use piccolo_text::plural::count_phrase;
+use piccolo_wal::inactive_replicas::InactiveReplica;
+use piccolo_wal::position::SlotPosition;
+
+use super::Slots;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+
+impl Slots {
+    /// Turns the slots replayed from the WAL into inactive replicas, once the node has entered its
+    /// cluster.
+    pub(crate) fn end_replay(&mut self, context: &mut Context) {
+        let Some(disk) = &mut self.feed.disk else { return };
+        let Some(mut replay) = disk.replay.take() else { return };
+        disk.wal.hasher = context.hasher;
+        let mut broken = 0;
+        for slot in self.partition.slots() {
+            let read = replay.take(slot);
+            disk.wal.rewritten.set(slot, read.is_rewritten);
+            match read.table {
+                Some(table) => {
+                    disk.inactive.put(slot, InactiveReplica { position: read.position, table });
+                }
+                None => broken += usize::from(read.position.last > Version::ZERO),
+            }
+        }
+        if broken > 0 {
+            context.counters.slots_lost += broken as u64;
+            let slots = count_phrase(broken, "slot", "slots");
+            context.warn(format!("DATA LOST: the WAL has no complete checkpoint of {slots}"));
+        }
+    }
+
+    /// Creates every slot with this node as its only voter, when there is no other member.
+    pub(crate) fn create_all(&mut self, env: &mut ShardEnv) {
+        for slot in self.partition.slots() {
+            let era = self
+                .inactive_replica(slot)
+                .map(|inactive| era_by_clock(inactive.position.era, env.context.now.wall));
+            self.create_slot(env, slot, era.map(|era| (era, Term(0))));
+        }
+    }
+
+    /// Creates a slot with this node as its only voter, from its inactive replica if there is one.
+    /// `before` is the highest era and term that the slot is known to have had.
+    pub(crate) fn create_slot(
+        &mut self,
+        env: &mut ShardEnv,
+        slot: Slot,
+        before: Option<(Era, Term)>,
+    ) {
+        let (slot_index, context) = (self.slot_index(slot), &mut env.context);
+        let inactive = self.feed.disk.as_mut().and_then(|disk| disk.inactive.take(slot));
+        let last_version =
+            inactive.as_ref().map_or(Version::ZERO, |inactive| inactive.position.last);
+        let origin = origin_after(last_version, context.now.wall);
+        let mut group = Group::create(context.me, slot, origin, before);
+        group.set_safeguards(self.safeguards);
+        let position = SlotPosition { era: group.era(), last: group.last() };
+        self.local_slots[slot_index].group = Some(Box::new(group));
+        match (&mut self.feed.disk, inactive) {
+            (Some(disk), Some(inactive)) => {
+                // Not published as a change: the slot held these entries all along.
+                self.local_slots[slot_index].table.replace(
+                    &mut context.counters.tally,
+                    slot,
+                    inactive.table,
+                );
+                disk.wal.log_resumed_position(slot, position);
+            }
+            (Some(_), None) => {
+                self.replace_table(context, slot_index, position.last, Tables::new());
+            }
+            (None, _) => {}
+        }
+        self.on_new_era(context, slot_index);
+        self.update_voter_wait(slot_index);
+        self.marks.needs_recount.insert(slot);
+        self.run_effect(env, slot_index, Effect::Leads);
+        self.run_effect(env, slot_index, Effect::Serves);
+        self.update_replica_state(env, slot_index);
+        self.release_to_watchers(slot_index);
+    }
+
+    /// Makes the replica at `slot_index` the leader and only voter of a new era, with its current
+    /// entries. `highest` is the highest era and term that the slot is known to have had.
+    pub(crate) fn recover(&mut self, env: &mut ShardEnv, slot_index: usize, highest: (Era, Term)) {
+        self.with_group(env, slot_index, |group, _, out| group.start_new_era(highest, out));
+        self.on_new_era(&env.context, slot_index);
+    }
+
+    /// The inactive replica of a slot, if any.
+    pub(crate) fn inactive_replica(&self, slot: Slot) -> Option<&InactiveReplica> {
+        self.feed.disk.as_ref()?.inactive.get(slot)
+    }
+
+    /// Whether the inactive replica is from a later era or term than a message. A leader that does
+    /// not yet know that it was deposed must not overwrite it.
+    pub(super) fn is_inactive_replica_newer(&self, message: &SlotMessage) -> bool {
+        self.inactive_replica(message.slot)
+            .is_some_and(|inactive| inactive.position.era_and_term() > (message.era, message.term))
+    }
+
+    /// Keeps the entries of a dropped replica as an inactive replica, until another disk has the
+    /// slot.
+    pub(super) fn deactivate(
+        &mut self,
+        context: &mut Context,
+        slot_index: usize,
+        position: SlotPosition,
+    ) {
+        let (slot, Some(disk)) = (self.slot_at(slot_index), &mut self.feed.disk) else { return };
+        let table = self.local_slots[slot_index].table.replace(
+            &mut context.counters.tally,
+            slot,
+            Tables::new(),
+        );
+        disk.inactive.put(slot, InactiveReplica { position, table });
+    }
+
+    /// Drops a slot's inactive replica, and removes the slot from the WAL.
+    pub(crate) fn drop_inactive_replica(&mut self, slot: Slot) {
+        let Some(disk) = &mut self.feed.disk else { return };
+        self.dropped_tables.extend(disk.inactive.take(slot).map(|inactive| inactive.table));
+        disk.wal.log_dropped(slot);
+    }
+
+    /// Updates the inactive replica and the WAL after a call to the replica at `slot_index`, whose
+    /// previous position was `held`. Returns a position to log once the changes are applied,
+    /// because a new era or term starts with a change that has no records.
+    pub(super) fn track_position(
+        &mut self,
+        context: &mut Context,
+        slot_index: usize,
+        held: SlotPosition,
+    ) -> Option<SlotPosition> {
+        let local_slot = &self.local_slots[slot_index];
+        match (local_slot.position(), local_slot.group.as_ref()?.era() > held.era) {
+            (Some(position), _) => {
+                return (position.era_and_term() != held.era_and_term()).then_some(position);
+            }
+            (None, true) => self.deactivate(context, slot_index, held),
+            // It could not decode a change, and may have applied part of it.
+            (None, false) => self.drop_inactive_replica(self.slot_at(slot_index)),
+        }
+        None
+    }
+}
+
+/// The first version of a slot that has had versions up to `last`. Whatever the clock says, it is
+/// also above the versions that clients have seen but that never became durable.
+fn origin_after(last: Version, wall: UnixMillis) -> Version {
+    let origin = Version::origin(wall);
+    Version { term: origin.term.max(Term(last.term.0 + 1)), ..origin }
+}
+
+/// `known`, or a higher era derived from the wall clock. A recovered slot then also outranks an
+/// earlier era started by a member that was removed since, and that may return with its disk.
+pub(crate) fn era_by_clock(known: Era, wall: UnixMillis) -> Era {
+    // The cap leaves half of all eras unused, whatever the clock says. It is reached in 2106.
+    let ticks = (wall.0 / 2000).min(1 << 31);
+    known.max(Era(ticks << 32)).max(Era::FIRST)
+}

@@ -1,0 +1,150 @@
+//! The change feed: every change to a slot's entries passes through here, in order and with its
+//! version. That holds on a leader, whichever shard executed the change, and on a follower. The
+//! WAL, the history for watchers and custom listeners consume the feed.
+
+use std::fmt::Debug;
+
+use piccolo_schema::ids::{Era, Slot, Version};
+use piccolo_store::Tables;
+use piccolo_wal::position::{SlotPosition, SlotState};
+
+use super::durability::Durability;
+use super::history::History;
+use super::local_slot::LocalSlot;
+use crate::shard::mesh::work::Work;
+
+/// A change that was just applied to a slot's entries. It may not be committed yet.
+#[derive(Clone, Copy, Debug)]
+pub struct SlotChange<'a> {
+    /// Which slot.
+    pub slot: Slot,
+    /// The version of the entries after the change; zero if they were discarded.
+    pub version: Version,
+    /// What changed.
+    pub delta: Delta<'a>,
+}
+
+/// The content of a change.
+#[derive(Clone, Copy, Debug)]
+pub enum Delta<'a> {
+    /// These records were applied, in order.
+    Records(&'a [u8]),
+    /// Anything may have changed; this is the slot's era and complete content. A snapshot was
+    /// installed, the replica was discarded, or the change was too long to record.
+    Whole(Era, &'a Tables),
+}
+
+/// Receives every change to a shard's slots, on the thread that currently holds the shard.
+pub trait ChangeListener: Debug + Send {
+    /// Handles the next change. The shard executes no commands meanwhile.
+    fn changed(&mut self, change: &SlotChange<'_>);
+}
+
+/// The consumers of a shard's changes.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeFeed {
+    pub(crate) disk: Option<Box<Durability>>,
+    pub(super) history: Option<Box<History>>,
+    listeners: Vec<Box<dyn ChangeListener>>,
+    has_consumers: bool,
+}
+
+impl ChangeFeed {
+    pub(crate) fn listen(&mut self, listener: Box<dyn ChangeListener>) {
+        self.listeners.push(listener);
+        self.has_consumers = true;
+    }
+
+    /// Writes every later change to the WAL.
+    pub(crate) fn enable_wal(&mut self, disk: Durability) {
+        (self.disk, self.has_consumers) = (Some(Box::new(disk)), true);
+    }
+
+    /// Starts or stops keeping changes for watchers.
+    pub(super) fn set_history(&mut self, history: Option<History>) {
+        self.has_consumers = history.is_some() || self.disk.is_some() || !self.listeners.is_empty();
+        self.history = history.map(Box::new);
+    }
+
+    /// Whether the state of the disk allows a command to take the fast path.
+    #[inline]
+    pub(super) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
+        self.disk.as_ref().is_none_or(|disk| disk.allows_fast_path(slot, writes))
+    }
+
+    /// Whether a request must wait for the disk (backpressure) before it is executed.
+    #[inline]
+    pub(super) fn must_wait(&self, work: &Work<'_>) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.must_wait(work))
+    }
+
+    /// Whether the feed has any consumer. Without one, a slot without followers creates no records.
+    #[inline]
+    pub(super) fn has_consumers(&self) -> bool {
+        self.has_consumers
+    }
+
+    /// Passes the change that was just applied to `local_slot` to every consumer.
+    #[inline]
+    pub(super) fn publish(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {
+        if let Some(disk) = &mut self.disk {
+            let SlotChange { slot, version, delta } = *change;
+            match delta {
+                Delta::Records(records) => disk.wal.log_change(slot, version, records),
+                // The discarded entries stay in the WAL, as they do in the inactive replica.
+                Delta::Whole(..) if version == Version::ZERO => {
+                    disk.wal.restart_checkpoint(slot);
+                }
+                Delta::Whole(era, table) => {
+                    disk.wal.log_change_as_checkpoint(&SlotState {
+                        slot,
+                        position: SlotPosition { era, last: version },
+                        table,
+                    });
+                }
+            }
+            disk.check_backlog();
+        }
+        self.notify(change, local_slot);
+    }
+
+    /// As [`Self::publish`], for records with a rename.
+    #[cold]
+    pub(super) fn publish_rename(
+        &mut self,
+        slot: Slot,
+        position: SlotPosition,
+        records: &[u8],
+        local_slot: &LocalSlot,
+    ) {
+        if let Some(disk) = &mut self.disk {
+            disk.wal.log_change_with_rename(
+                &SlotState { slot, position, table: &local_slot.table },
+                records,
+            );
+            disk.check_backlog();
+        }
+        self.notify(
+            &SlotChange { slot, version: position.last, delta: Delta::Records(records) },
+            local_slot,
+        );
+    }
+
+    #[expect(clippy::inline_always, reason = "a call would cost every logged write")]
+    #[inline(always)]
+    fn notify(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {
+        if let Some(history) = &mut self.history {
+            let records = match change.delta {
+                Delta::Records(records) => Some(records),
+                Delta::Whole(..) => None,
+            };
+            history.record_change(change.slot, change.version, records, local_slot);
+        }
+        for listener in &mut self.listeners {
+            listener.changed(change);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,306 @@
+//! Runs the effects that replicas emit: sends messages, changes entries, releases pending replies.
+
+use std::time::Duration;
+
+use piccolo_ring::group::{Effect, Group, LeaseGrants};
+use piccolo_schema::ids::Version;
+use piccolo_schema::link::Outcome;
+use piccolo_schema::slot_message::Body;
+use piccolo_store::apply::apply;
+use piccolo_store::{Tables, record};
+use piccolo_wal::position::SlotPosition;
+
+use super::Slots;
+use super::acknowledgement::released_version;
+use super::marks::Event;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::answers::Answer;
+
+/// How long a slot refuses snapshots after one that could not be decoded.
+const UNDECODABLE_SNAPSHOT_DELAY: Duration = Duration::from_secs(5);
+
+impl Slots {
+    /// Calls `act` on the replica at `slot_index`, then runs the effects that it emits, in order.
+    pub(crate) fn with_group(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        act: impl FnOnce(&mut Group, &dyn LeaseGrants, &mut Vec<Effect>),
+    ) {
+        // Reuses the buffer. A nested call from an effect allocates its own.
+        let mut effects = std::mem::take(&mut self.scratch.effects);
+        let held = self.local_slots[slot_index].position();
+        if let Some(group) = &mut self.local_slots[slot_index].group {
+            let before = counted_state(group);
+            act(group, &env.context.members.bonds.at(env.context.now.moment), &mut effects);
+            if before != counted_state(group) {
+                self.marks.needs_recount.insert(self.partition.slot_at(slot_index));
+                self.update_voter_wait(slot_index);
+            }
+        }
+        let logged = held.filter(|_| self.feed.disk.is_some());
+        let mut position_to_log =
+            logged.and_then(|held| self.track_position(&mut env.context, slot_index, held));
+        let mut unreadable = None;
+        for effect in effects.drain(..) {
+            if let Some(position) = position_to_log
+                .take_if(|_| matches!(effect, Effect::Send { .. } | Effect::Committed))
+            {
+                // The changes up to this position are applied, and nothing has been sent yet.
+                self.log_position(slot_index, position);
+            }
+            let is_chunk = matches!(effect, Effect::AddAside(_));
+            if self.try_run_effect(env, slot_index, effect).is_err() {
+                // The remaining effects would acknowledge the undecodable records.
+                unreadable = Some(is_chunk);
+                break;
+            }
+        }
+        self.scratch.effects = effects;
+        self.update_replica_state(env, slot_index);
+        match unreadable {
+            Some(is_chunk) => {
+                self.request_new_snapshot(env, slot_index, is_chunk, held.unwrap_or_default().last);
+            }
+            None => self.release_to_watchers(slot_index),
+        }
+    }
+
+    fn log_position(&mut self, slot_index: usize, position: SlotPosition) {
+        if let Some(disk) = &mut self.feed.disk {
+            disk.wal.log_new_position(self.partition.slot_at(slot_index), position);
+        }
+    }
+
+    /// Runs an effect that carries no records, and so cannot fail.
+    pub(super) fn run_effect(&mut self, env: &mut ShardEnv, slot_index: usize, effect: Effect) {
+        if self.try_run_effect(env, slot_index, effect).is_err() {
+            debug_assert!(false, "an effect without records cannot fail");
+        }
+    }
+
+    /// Requests a new snapshot because a change, or a snapshot chunk if `is_chunk`, could not be
+    /// decoded. The replica held everything up to the version `held`.
+    fn request_new_snapshot(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        is_chunk: bool,
+        held: Version,
+    ) {
+        env.context.counters.link_faults += 1;
+        let slot = self.slot_at(slot_index);
+        self.marks.events.push((slot, Event::Undecodable));
+        if is_chunk {
+            // The next snapshot may be just as undecodable.
+            self.refuses_snapshots_until
+                .insert(slot, env.context.now.moment + UNDECODABLE_SNAPSHOT_DELAY);
+        }
+        self.with_group(env, slot_index, |group, _, out| {
+            if is_chunk { group.refuse_snapshot(out) } else { group.discard_entries(held, out) }
+        });
+    }
+
+    fn try_run_effect(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        effect: Effect,
+    ) -> Result<(), record::NotARecord> {
+        let slot = self.slot_at(slot_index);
+        match effect {
+            Effect::Send { to, lane, message } => {
+                if !env.peers.without_renames.is_empty() && self.withhold_rename(env, to, &message)
+                {
+                    return Ok(());
+                }
+                if matches!(message.body, Body::Vote { .. }) {
+                    self.marks.events.push((slot, Event::Voted));
+                }
+                match &mut self.feed.disk {
+                    Some(disk) if disk.must_defer(&message) => {
+                        disk.send_when_durable(&mut env.peers, to, message);
+                    }
+                    _ => env.peers.send(to, lane, message),
+                }
+            }
+            Effect::Apply(version, records) => {
+                self.apply(&mut env.context, slot_index, version, &records)?;
+            }
+            Effect::BeginAside => {
+                let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged);
+                self.dropped_tables.push(staged);
+            }
+            Effect::AddAside(records) => {
+                let staged = &mut self.local_slots[slot_index].transition().staged;
+                apply(staged, env.context.hasher, &records, &mut self.dropped_tables)?;
+            }
+            Effect::DropAside => self.drop_staged(slot_index),
+            Effect::InstallAside => {
+                let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged);
+                let version = self.group(slot).map_or(Version::ZERO, Group::last);
+                if let Some(disk) = &mut self.feed.disk {
+                    self.dropped_tables
+                        .extend(disk.inactive.take(slot).map(|inactive| inactive.table));
+                    disk.on_follower_snapshot(slot, &staged);
+                }
+                self.replace_table(&mut env.context, slot_index, version, staged);
+                self.local_slots[slot_index].update_group_size();
+                self.local_slots[slot_index].free_idle_transition();
+            }
+            Effect::Leads => {
+                if let Some(disk) = &mut self.feed.disk {
+                    disk.wal.prioritize_checkpoint(slot);
+                }
+                self.marks.unsettled.insert(slot);
+                if let Some(route) = self.learn_own_route(env, slot_index) {
+                    env.peers.broadcast_route(route);
+                }
+            }
+            Effect::Serves => {
+                self.to_resume.insert(slot);
+                self.marks.may_migrate.insert(slot);
+            }
+            Effect::Follows => {
+                self.local_slots[slot_index].update_group_size();
+                self.learn_own_route(env, slot_index);
+                self.to_resume.insert(slot);
+            }
+            Effect::Committed => self.acknowledge(env, slot_index),
+            Effect::Deposed | Effect::Abandon => {
+                while let Some(requester) = self
+                    .pending_replies
+                    .abandon_next(&mut self.local_slots[slot_index].pending_replies)
+                {
+                    env.answer(requester, Answer::Outcome(Outcome::Unknown));
+                }
+                self.to_resume.insert(slot);
+            }
+            Effect::Void => {
+                self.replace_table(&mut env.context, slot_index, Version::ZERO, Tables::new());
+                self.drop_staged(slot_index);
+            }
+            Effect::Drop => self.drop_replica(&mut env.context, slot_index),
+        }
+        Ok(())
+    }
+
+    fn drop_replica(&mut self, context: &mut Context, slot_index: usize) {
+        let slot = self.slot_at(slot_index);
+        self.drop_staged(slot_index);
+        if let Some(position) = self.local_slots[slot_index].position() {
+            self.deactivate(context, slot_index, position);
+        }
+        self.replace_table(context, slot_index, Version::ZERO, Tables::new());
+        if let Some(group) = self.local_slots[slot_index].group.take() {
+            self.dropped_terms.insert(slot, (group.era(), group.term()));
+            if !group.has_never_held() {
+                self.once_held.insert(slot);
+            }
+        }
+        self.update_voter_wait(slot_index);
+        self.to_resume.insert(slot);
+        self.marks.needs_recount.insert(slot);
+    }
+
+    /// Sends the pending replies whose changes are committed, and durable if required.
+    pub(super) fn acknowledge(&mut self, env: &mut ShardEnv, slot_index: usize) {
+        let (slot, local_slot) =
+            (self.partition.slot_at(slot_index), &mut self.local_slots[slot_index]);
+        let (acks, disk) = (env.context.settings.acks, self.feed.disk.as_deref());
+        self.pending_replies.acknowledge(
+            env,
+            &mut local_slot.pending_replies,
+            released_version(slot, local_slot.group.as_deref(), acks, disk),
+        );
+        self.release_to_watchers(slot_index);
+    }
+
+    /// Discards a staged snapshot that will never be complete.
+    fn drop_staged(&mut self, slot_index: usize) {
+        self.to_resume.insert(self.slot_at(slot_index));
+        if let Some(moving) = &mut self.local_slots[slot_index].transition {
+            let staged = std::mem::take(&mut moving.staged);
+            self.dropped_tables.push(staged);
+        }
+    }
+}
+
+/// The properties that the slot counts and the census depend on. Any change triggers a recount.
+#[inline]
+fn counted_state(group: &Group) -> (bool, bool, bool, bool, Version) {
+    let holds = group.last() > Version::ZERO;
+    (group.is_leader(), group.serves(), group.is_alone(), holds, group.config_at())
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_ring::group::ANY_RING;
+    use piccolo_schema::ids::{Era, NodeId, Slot, Term};
+    use piccolo_schema::slot_message::{Change, ChangeKind, Changes as Sent, Config, SlotMessage};
+    use piccolo_schema::time::Now;
+    use piccolo_store::Entry;
+    use piccolo_store::record::Record;
+
+    use super::*;
+    use crate::shard::Shard;
+    use crate::shard::testing::single_shard;
+
+    const LEADER: NodeId = NodeId(2);
+    const HELD: Version = Version { term: Term(1), seq: 5 };
+
+    fn deliver(shard: &mut Shard, body: Body) -> (Version, u64) {
+        let (slot, era, term) = (Slot::default(), Era::FIRST, HELD.term);
+        shard.slots.receive_message(&mut shard.env, LEADER, SlotMessage { slot, era, term, body });
+        let slot_index = shard.slots.slot_index(slot);
+        let local_slot = &shard.slots.local_slots[slot_index];
+        (local_slot.group.as_ref().unwrap().last(), local_slot.table.len() as u64)
+    }
+
+    /// Sends a snapshot with these records. Returns the follower's last version and entry count.
+    fn send_snapshot(shard: &mut Shard, snapshot: u64, records: Vec<u8>) -> (Version, u64) {
+        let config = Config { version: 1, voters: vec![LEADER, NodeId(1)], learners: Vec::new() };
+        deliver(shard, Body::Open { snapshot, ring: ANY_RING });
+        deliver(shard, Body::Piece { snapshot, records: records.into() });
+        deliver(shard, Body::Close { snapshot, last: HELD, committed: HELD, config })
+    }
+
+    /// Otherwise the follower would continue with a gap, and might later lead with it.
+    #[test]
+    fn undecodable_records_are_neither_installed_nor_acknowledged_and_are_resent() {
+        let mut now = Now::default();
+        let mut shard = single_shard(NodeId(1), now);
+        let mut whole = Vec::new();
+        let entry = Entry::new(b"k", b"v", HELD);
+        Record::Put(entry).write(&mut whole);
+        let nothing = (Version::ZERO, 0);
+        assert_eq!(send_snapshot(&mut shard, 1, [&whole[..], b"?"].concat()), nothing);
+        assert_eq!(send_snapshot(&mut shard, 2, whole.clone()), nothing, "not again and again");
+        now.moment = now.moment + UNDECODABLE_SNAPSHOT_DELAY;
+        shard.set_now(now);
+        assert_eq!(send_snapshot(&mut shard, 3, whole.clone()), (HELD, 1));
+        let kind = ChangeKind::Data(b"?".as_slice().into());
+        let changes = Sent::from_iter([Change { version: HELD.next(), kind }]);
+        let append = Body::Append { prev: HELD, committed: HELD, changes };
+        assert_eq!(deliver(&mut shard, append), nothing);
+        assert_eq!(send_snapshot(&mut shard, 4, whole), (HELD, 1), "at once after a change");
+        assert_eq!(shard.env.context.counters.link_faults, 2);
+    }
+
+    /// Otherwise requests that arrive here would be redirected to the old leader.
+    #[test]
+    fn a_new_leader_is_known_though_its_snapshot_has_to_wait() {
+        let mut shard = single_shard(NodeId(1), Now::default());
+        assert_eq!(send_snapshot(&mut shard, 1, b"?".to_vec()), (Version::ZERO, 0));
+        let (slot, next) = (Slot::default(), Term(HELD.term.0 + 1));
+        let body = Body::Open { snapshot: 2, ring: ANY_RING };
+        shard.slots.receive_message(
+            &mut shard.env,
+            NodeId(3),
+            SlotMessage { slot, era: Era::FIRST, term: next, body },
+        );
+        let group = shard.slots.local_slots[shard.slots.slot_index(slot)].group.as_ref().unwrap();
+        assert_eq!((group.leader(), group.term()), (NodeId(3), next));
+    }
+}

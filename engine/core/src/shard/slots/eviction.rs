@@ -1,0 +1,712 @@
+//! Eviction (the CLOCK algorithm) in the slots that this shard leads.
+//!
+//! A slot's leader evicts, and replicates the eviction like any other change. A node starts
+//! slightly below its limit, so that commands rarely find it full. Each leader evicts as much as is
+//! written to its own slots, so that no leader is emptied by writes to the others. Only the excess
+//! above the limit is divided, in proportion to how much each leads. The same applies if the full
+//! node is a follower of slots that are led here. The shards of a node [evict at the same
+//! pace](super::eviction_balance).
+
+use std::time::Duration;
+
+use piccolo_ring::group::Group;
+use piccolo_schema::database::Database;
+use piccolo_schema::features::EVICTS_FOR_FOLLOWERS;
+use piccolo_schema::time::Moment;
+use piccolo_store::{ClockHand, Policy, Victims};
+
+use super::eviction_balance;
+use super::local_slot::LocalSlot;
+use crate::shard::context::Context;
+use crate::shard::context::members::Members;
+use crate::shard::context::settings::Setting;
+
+/// Skipping this many slots without candidates costs as much as visiting one entry.
+const SKIPPED_SLOTS_PER_VISIT: usize = 8;
+
+/// Eviction starts below the limit, by the limit divided by this.
+const MARGIN_DIVISOR: usize = 64;
+
+/// Above the limit by more than the limit divided by this, any shard that is written to evicts at
+/// once.
+const URGENT_DIVISOR: usize = 16;
+
+/// Rounds of the clock hand without a victim after which one round ignores use counts. A round
+/// takes one of at most three uses, so by then every remaining entry is used in every round.
+const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
+
+/// A node that was full counts as full until it is down to this percentage of its limit.
+pub(crate) const RELIEVED_PERCENT: u64 = 98;
+
+/// Time for the other leaders to learn that this node is full, and to evict their share.
+const SHARE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Delay before the next search after one that found nothing.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// A shard's eviction state.
+#[derive(Debug, Default)]
+pub(crate) struct Eviction {
+    clock_hand: ClockHand,
+    /// The slot that the clock hand is at, and the lowest database in it that the hand has not
+    /// passed.
+    slot_index: usize,
+    database: u8,
+    /// The number of slots passed since the last victim, and what they contained.
+    slots_since_victim: usize,
+    seen: Seen,
+    /// Completed rounds of the clock hand, for [`eviction_balance`].
+    rounds: u64,
+    /// The last search saw entries but none was evictable, so commands that need memory are
+    /// refused.
+    pub(crate) has_nothing_evictable: bool,
+    /// Set if the last search found nothing: the tally's growth counter at that time.
+    exhausted_at: Option<usize>,
+    /// The size of this shard when it last asked its siblings to evict.
+    woke_siblings_at_bytes: usize,
+    pub(super) victims: Victims,
+    /// When to search again, after a search that found nothing.
+    pub(super) retry_at: Option<Moment>,
+    /// The limit, or the node's lowest size since the limit was set if that is higher. Excess is
+    /// measured from here, so that lowering the limit refuses no commands.
+    excess_baseline: Option<usize>,
+    /// While memory is short: the value of the tally's growth counter above which this shard
+    /// evicts.
+    growth_threshold: Option<usize>,
+    /// When this shard next evicts its share of the node's excess.
+    share_due: Moment,
+    /// Eviction continues in the next turn, without delay.
+    pub(crate) has_more_work: bool,
+}
+
+/// What the clock hand has passed since its last victim.
+#[derive(Clone, Copy, Debug, Default)]
+struct Seen {
+    /// Entries whose eviction would free memory on a node that is short of it.
+    entries: bool,
+    /// Entries among them that the policy may evict.
+    candidates: bool,
+}
+
+impl Eviction {
+    /// Resets the state that depends on the previous limit or policy.
+    pub(crate) fn on_setting_changed(&mut self, setting: &Setting) {
+        match setting {
+            Setting::MemoryMax(_) => self.excess_baseline = None,
+            Setting::Policy(_) => *self = Self { rounds: self.rounds, ..Self::default() },
+            Setting::Password(_)
+            | Setting::SlowlogSlowerThan(_)
+            | Setting::SlowlogEntriesMax(_) => {}
+        }
+    }
+
+    /// Whether the node exceeds its limit by more than the margin.
+    pub(super) fn is_far_above_limit(&mut self, context: &Context) -> bool {
+        self.excess(context) > context.memory.limit() / MARGIN_DIVISOR
+    }
+
+    /// Whether the node is so far above its limit that eviction waits for no sibling and no later
+    /// turn.
+    pub(super) fn is_urgent(&mut self, context: &Context) -> bool {
+        self.excess(context) > context.memory.limit() / URGENT_DIVISOR
+    }
+
+    /// Bytes by which the node exceeds its limit, not counting the excess from lowering the limit.
+    pub(super) fn excess(&mut self, context: &Context) -> usize {
+        let bytes = context.node_bytes();
+        let excess_baseline =
+            self.excess_baseline.map_or(bytes, |excess_baseline| excess_baseline.min(bytes));
+        let excess_baseline = excess_baseline.max(context.memory.limit());
+        self.excess_baseline = Some(excess_baseline);
+        bytes.saturating_sub(excess_baseline)
+    }
+
+    /// Whether the last search found nothing to evict, and nothing was added since.
+    pub(super) fn is_exhausted(&self, context: &Context) -> bool {
+        self.exhausted_at
+            .is_some_and(|at| growth_above(context.counters.tally.grown_bytes(), at) == 0)
+    }
+
+    /// Ends the delay after a failed search if a node is full and entries were added since, which
+    /// may be evictable.
+    pub(super) fn retry_if_grown(&mut self, context: &Context) {
+        let has_grown = self.exhausted_at.is_some() && !self.is_exhausted(context);
+        if has_grown && (context.is_full() || !context.members.full.is_empty()) {
+            self.restart_search();
+        }
+    }
+
+    /// Whether this shard leaves eviction to siblings whose clock hands are behind its own.
+    pub(super) fn waits_for_siblings(&mut self, context: &Context) -> bool {
+        let Some(rounds_max) = eviction_balance::rounds_max(context) else { return false };
+        self.rounds = self.rounds.min(rounds_max);
+        self.rounds == rounds_max && context.members.full.is_empty() && !self.is_urgent(context)
+    }
+
+    /// Publishes the clock hand's progress. Returns whether the siblings must be woken to evict.
+    pub(super) fn publish(&mut self, context: &Context) -> bool {
+        let is_exhausted = self.is_exhausted(context);
+        context.published().eviction_rounds.set(self.rounds);
+        context.published().eviction_exhausted.set(is_exhausted.into());
+        let bytes = context.counters.tally.bytes();
+        self.woke_siblings_at_bytes = self.woke_siblings_at_bytes.min(bytes);
+        let wakes = context.node_bytes() > eviction_threshold(context)
+            && bytes > self.woke_siblings_at_bytes + context.measure_interval_bytes()
+            && (self.exhausted_at.is_some()
+                || self.waits_for_siblings(context)
+                || context.is_full());
+        if wakes {
+            self.woke_siblings_at_bytes = bytes;
+        }
+        wakes
+    }
+
+    /// The number of bytes to evict from the slots that this shard leads.
+    pub(super) fn bytes_to_evict(&mut self, context: &Context) -> usize {
+        let (eviction_threshold, limit) = (eviction_threshold(context), context.memory.limit());
+        let (tally, grown) = (&context.counters.tally, context.counters.tally.grown_bytes());
+        let bytes =
+            if context.node_bytes() > eviction_threshold { context.measure_memory() } else { 0 };
+        if bytes <= eviction_threshold && context.members.full.is_empty() {
+            self.growth_threshold = None;
+            self.restart_search();
+            return 0;
+        }
+        if self.waits_for_siblings(context) {
+            self.growth_threshold = None;
+            if bytes <= limit {
+                // The siblings find victims, so this shard need not evict entries that are in use.
+                self.slots_since_victim = 0;
+            }
+            return 0;
+        }
+        self.growth_threshold.get_or_insert(grown);
+        let (led, all) = (tally.led() as u128, (tally.led() + tally.followed()) as u128);
+        // Leaders without this feature never evict, and would fill all the memory freed here.
+        let all_evict = context.members.features & EVICTS_FOR_FOLLOWERS != 0;
+        let due = led == all || all_evict && context.now.moment >= self.share_due;
+        if due
+            && (bytes > limit
+                || bytes > eviction_threshold
+                    && eviction_balance::is_relied_on(context, self.rounds))
+        {
+            let part = eviction_balance::own_share(context, self.rounds, bytes - eviction_threshold)
+                as u128;
+            // A shard that leads nothing searches too, so that its siblings learn that it has no
+            // victims.
+            self.lower_growth_threshold(grown, ((part * led / all.max(1)) as usize).max(1));
+            self.share_due = context.now.moment + SHARE_INTERVAL;
+        } else if due && led < all && bytes > eviction_threshold && has_more_than_its_share(context)
+        {
+            self.lower_growth_threshold(
+                grown,
+                limit / MARGIN_DIVISOR / usize::from(context.shards),
+            );
+            self.share_due = context.now.moment + SHARE_INTERVAL;
+        }
+        self.growth_threshold.map_or(0, |growth_threshold| growth_above(grown, growth_threshold))
+    }
+
+    /// Handles new memory usage of other nodes: slots led here with a replica on a full node evict
+    /// their share.
+    pub(crate) fn evict_for_full_peers(
+        &mut self,
+        context: &Context,
+        local_slots: &[LocalSlot],
+        before: &Members,
+    ) {
+        if before.full == context.members.full || !context.memory.policy.evicts() {
+            return;
+        }
+        let mut bytes = 0;
+        for local_slot in local_slots {
+            let Some(group) = local_slot.group.as_ref().filter(|group| group.serves()) else {
+                continue;
+            };
+            let voters = group.config().voters.iter();
+            let percent = voters.filter_map(|id| context.members.full.get(id)).max();
+            let percent = percent.map_or(RELIEVED_PERCENT, |percent| u64::from(*percent));
+            let over = u128::from(percent.saturating_sub(RELIEVED_PERCENT));
+            bytes += local_slot.table.bytes() as u128 * over / u128::from(percent);
+        }
+        if bytes > 0 {
+            self.lower_growth_threshold(context.counters.tally.grown_bytes(), bytes as usize);
+        } else if let Some(growth) = growth_allowed_by_fullest_peer(context) {
+            self.growth_threshold = Some(context.counters.tally.grown_bytes().wrapping_add(growth));
+        }
+    }
+
+    /// Collects victims of about `bytes` bytes in total, visiting at most `visits` entries.
+    pub(super) fn find_victims(
+        &mut self,
+        context: &Context,
+        local_slots: &mut [LocalSlot],
+        bytes: usize,
+        mut visits: usize,
+        victims: &mut Victims,
+    ) {
+        let mut skipped = 0_usize;
+        while visits > 0 && victims.bytes < bytes {
+            let (slot_index, before) = (self.slot_index, victims.bytes);
+            let frees_needed_memory = frees_needed_memory(context, &local_slots[slot_index]);
+            let candidates = frees_needed_memory
+                && has_candidates(context.memory.policy, &local_slots[slot_index]);
+            self.seen.entries |= frees_needed_memory;
+            self.seen.candidates |= candidates;
+            let passed = if candidates {
+                let ignores_uses =
+                    self.slots_since_victim >= ROUNDS_WITHOUT_VICTIM_MAX * local_slots.len();
+                let policy = context.memory.policy;
+                let policy = if ignores_uses { policy.ignoring_uses() } else { policy };
+                self.scan_slot(
+                    context,
+                    policy,
+                    &mut local_slots[slot_index],
+                    (&mut visits, bytes),
+                    victims,
+                )
+            } else {
+                self.clock_hand.skip();
+                skipped += 1;
+                visits -= usize::from(skipped.is_multiple_of(SKIPPED_SLOTS_PER_VISIT));
+                true
+            };
+            if passed {
+                self.slot_index =
+                    if slot_index + 1 < local_slots.len() { slot_index + 1 } else { 0 };
+                self.database = 0;
+                self.slots_since_victim += 1;
+            }
+            if passed && self.slots_since_victim.is_multiple_of(local_slots.len()) {
+                self.clock_hand.finish_sample(victims);
+            }
+            if victims.bytes > before {
+                self.restart_search();
+            } else if self.has_search_failed(local_slots.len()) {
+                let has_entries = self.seen.entries;
+                self.restart_search();
+                (self.has_nothing_evictable, self.exhausted_at) =
+                    (has_entries, Some(context.counters.tally.grown_bytes()));
+                // Growth in slots where no node is short of memory need not be evicted later.
+                self.growth_threshold.take_if(|_| !has_entries);
+                self.retry_at = Some(context.now.moment + RETRY_DELAY);
+                visits = 0;
+            }
+            if passed && self.slot_index == 0 {
+                self.rounds += 1;
+                if self.waits_for_siblings(context) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Advances the clock hand within its slot. Returns whether it has passed all evictable tables.
+    fn scan_slot(
+        &mut self,
+        context: &Context,
+        policy: Policy,
+        local_slot: &mut LocalSlot,
+        limits: (&mut usize, usize),
+        victims: &mut Victims,
+    ) -> bool {
+        let next = |local_slot: &LocalSlot, from| {
+            local_slot.table.next_from(from).filter(|next| next.is_cache())
+        };
+        let Some(database) = next(local_slot, self.database) else { return true };
+        let number = self.slot_index * Database::COUNT + usize::from(database.number());
+        let passed = local_slot.table.change_uncounted(database, |table| {
+            self.clock_hand.advance(policy, &context.hasher, (number, table), limits, victims)
+        });
+        self.database = database.number() + u8::from(passed);
+        passed && next(local_slot, self.database).is_none()
+    }
+
+    /// Restarts the search for victims.
+    pub(super) fn restart_search(&mut self) {
+        (self.slots_since_victim, self.seen) = (0, Seen::default());
+        (self.has_nothing_evictable, self.exhausted_at, self.retry_at) = (false, None, None);
+    }
+
+    /// Whether the search has visited everything without a victim. Each round takes only one use.
+    fn has_search_failed(&self, slot_count: usize) -> bool {
+        let rounds = if self.seen.candidates { ROUNDS_WITHOUT_VICTIM_MAX + 1 } else { 1 };
+        self.slots_since_victim >= rounds * slot_count
+    }
+
+    /// Lowers the threshold so that `bytes` are evicted, unless more are already due.
+    fn lower_growth_threshold(&mut self, grown: usize, bytes: usize) {
+        let left = self
+            .growth_threshold
+            .map_or(0, |growth_threshold| growth_above(grown, growth_threshold));
+        self.growth_threshold = Some(grown.wrapping_sub(bytes.max(left)));
+    }
+}
+
+/// Decodes the table number of a victim into a slot index and a database.
+pub(super) fn table_of(number: usize) -> (usize, Database) {
+    (number / Database::COUNT, Database::new(number % Database::COUNT).unwrap_or_default())
+}
+
+/// Bytes by which the wrapping counter `grown` exceeds `growth_threshold`.
+fn growth_above(grown: usize, growth_threshold: usize) -> usize {
+    usize::try_from(grown.wrapping_sub(growth_threshold).cast_signed()).unwrap_or(0)
+}
+
+/// Bytes by which the slots led here may grow once the fullest peer has free memory again: half of
+/// their share of that memory, since the peer's report is slightly out of date.
+fn growth_allowed_by_fullest_peer(context: &Context) -> Option<usize> {
+    let percent = *context.members.full.values().max()? as usize;
+    let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
+    let there = tally.bytes() * (RELIEVED_PERCENT as usize).checked_sub(percent)? / percent;
+    let here = eviction_threshold(context).checked_sub(context.node_bytes())?
+        / usize::from(context.shards);
+    Some(there.min(here) * tally.leads().len() / held.max(1) / 2)
+}
+
+/// Whether the slots led here have a quarter more entries than the average of all slots held here.
+/// Their leader then frees a little for the other leaders, or it would keep its share of a cache
+/// forever.
+fn has_more_than_its_share(context: &Context) -> bool {
+    let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
+    4 * tally.led() * held > 5 * (tally.led() + tally.followed()) * tally.leads().len()
+}
+
+/// Whether evicting in a slot frees memory on a node that is short of it.
+fn frees_needed_memory(context: &Context, local_slot: &LocalSlot) -> bool {
+    let full = &context.members.full;
+    let has_full_voter = |group: &Group| {
+        !full.is_empty() && group.config().voters.iter().any(|id| full.contains_key(id))
+    };
+    let is_short_here = context.node_bytes() > eviction_threshold(context);
+    let group = local_slot.group.as_ref().filter(|_| !local_slot.table.is_empty());
+    group.is_some_and(|group| group.serves() && (is_short_here || has_full_voter(group)))
+}
+
+/// Whether a slot may contain entries that the policy can evict.
+fn has_candidates(policy: Policy, local_slot: &LocalSlot) -> bool {
+    let mut caches = local_slot.table.iter().filter(|(database, _)| database.is_cache());
+    caches.any(|(_, table)| !policy.is_volatile() || table.first_expiry().is_some())
+}
+
+/// The node size in bytes above which eviction starts.
+fn eviction_threshold(context: &Context) -> usize {
+    context.memory.limit() - context.memory.limit() / MARGIN_DIVISOR
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::time::{Now, UnixMillis};
+
+    use super::*;
+
+    use crate::shard::context::control::Control;
+    use crate::shard::slots::out_of_memory::{COMMAND_VISITS_MAX, STEP_VISITS_MAX};
+    use crate::shard::testing::{configure, connect, leader};
+    use crate::shard::transport::ConnectionId;
+    use crate::shard::turn::TICK_INTERVAL;
+    use crate::shard::{Shard, task};
+
+    const LIMIT: usize = 4 << 20;
+
+    fn shard(policy: Policy) -> (Shard, ConnectionId) {
+        let mut shard = leader(Now { moment: Moment(1), wall: UnixMillis(1_700_000_000_000) });
+        configure(&mut shard, &Setting::MemoryMax(LIMIT));
+        configure(&mut shard, &Setting::Policy(policy));
+        let client = connect(&mut shard);
+        (shard, client)
+    }
+
+    /// Sends a command, runs one turn, and returns the output for the client.
+    fn send_command(shard: &mut Shard, client: ConnectionId, command: &[&[u8]]) -> Vec<u8> {
+        shard.received(client, &task::command(command));
+        shard.turn();
+        let output = shard.output(client).to_vec();
+        shard.sent(client, output.len());
+        output
+    }
+
+    fn wait(shard: &mut Shard) {
+        let Now { moment, wall } = shard.env.context.now;
+        let wall = UnixMillis(wall.0 + TICK_INTERVAL.as_millis() as u64);
+        shard.set_now(Now { moment: moment + TICK_INTERVAL, wall });
+        shard.turn();
+    }
+
+    fn bytes(shard: &Shard) -> usize {
+        shard.env.context.counters.tally.bytes()
+    }
+
+    /// Small values are evicted for large ones, and vice versa.
+    #[test]
+    fn every_write_is_accepted_and_the_limit_holds() {
+        for policy in Policy::ALL.into_iter().filter(|policy| policy.evicts()) {
+            let (mut shard, client) = shard(policy);
+            let (mut written, mut number) = (0, 0_u32);
+            while written < 4 * LIMIT {
+                let value = vec![b'x'; if number % 2000 < 1000 { 20 } else { 9000 }];
+                let set = [b"SET", &number.to_be_bytes()[..], &value, b"EX", b"9999"];
+                assert_eq!(send_command(&mut shard, client, &set), b"+OK\r\n", "{policy}");
+                assert!(bytes(&shard) < LIMIT + LIMIT / 20, "{policy}: {} bytes", bytes(&shard));
+                (number, written) = (number + 1, written + value.len());
+            }
+            assert!(bytes(&shard) > LIMIT / 10 * 9, "{policy}: {} bytes", bytes(&shard));
+            assert!(shard.env.context.counters.evicted > 1000 && shard.probe().is_tally_correct());
+        }
+    }
+
+    #[test]
+    fn keys_that_are_read_are_not_evicted() {
+        let (mut shard, client) = shard(Policy::AllLru);
+        let hot_key = |number: u32| format!("favourite:{number}").into_bytes();
+        for number in 0..100 {
+            send_command(&mut shard, client, &[b"SET", &hot_key(number), b"v"]);
+        }
+        for number in 0..100_000_u32 {
+            send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+            let read = send_command(&mut shard, client, &[b"GET", &hot_key(number % 100)]);
+            assert_eq!(read, b"$1\r\nv\r\n", "after {number}");
+        }
+    }
+
+    /// Evicting all at once would stall a cache of a million keys for a second.
+    #[test]
+    fn a_lowered_limit_is_reached_in_short_steps_and_refuses_nothing() {
+        let (mut shard, client) = shard(Policy::AllRandom);
+        for number in 0..20_000_u32 {
+            send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+        }
+        configure(&mut shard, &Setting::MemoryMax(LIMIT / 8));
+        let (mut turns, mut before) = (0, shard.env.context.counters.evicted);
+        while bytes(&shard) > LIMIT / 8 {
+            assert_eq!(send_command(&mut shard, client, &[b"SET", b"k", b"v"]), b"+OK\r\n");
+            let evicted = shard.env.context.counters.evicted - before;
+            assert!(
+                evicted <= (STEP_VISITS_MAX + COMMAND_VISITS_MAX + 99) as u64,
+                "{evicted} at once"
+            );
+            assert!(
+                evicted > 200 && shard.slots.eviction.has_more_work || bytes(&shard) <= LIMIT / 8
+            );
+            (turns, before) = (turns + 1, shard.env.context.counters.evicted);
+        }
+        assert!(turns > 5, "{turns} turns");
+    }
+
+    #[test]
+    fn writes_are_refused_until_an_entry_becomes_evictable() {
+        let (mut shard, client) = shard(Policy::VolatileLru);
+        let mut refused = 0;
+        for number in 0..60_000_u32 {
+            let output =
+                send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+            refused += u32::from(output.starts_with(b"-OOM"));
+        }
+        assert!(refused > 20_000 && bytes(&shard) < LIMIT + LIMIT / 20, "{} bytes", bytes(&shard));
+        assert_eq!(send_command(&mut shard, client, &[b"MULTI"]), b"+OK\r\n");
+        assert!(send_command(&mut shard, client, &[b"SET", b"k", b"v"]).starts_with(b"-OOM"));
+        send_command(&mut shard, client, &[b"DISCARD"]);
+        for number in 0..9000_u32 {
+            send_command(&mut shard, client, &[b"EXPIRE", &number.to_be_bytes(), b"9999"]);
+        }
+        (0..20).for_each(|_| wait(&mut shard));
+        assert_eq!(send_command(&mut shard, client, &[b"SET", b"k", b"v"]), b"+OK\r\n");
+    }
+
+    /// Each write raises the list's use count again before the clock hand returns.
+    #[test]
+    fn a_list_that_grows_without_pause_is_evicted_and_nothing_is_refused() {
+        for (policy, writes_others) in
+            [(Policy::AllLru, false), (Policy::AllLru, true), (Policy::VolatileLfu, false)]
+        {
+            let (mut shard, client) = shard(policy);
+            for number in 0..3 * LIMIT / 10_000 {
+                let mut pipeline = task::command(&[b"RPUSH", b"log", &[b'x'; 1000]]).repeat(10);
+                pipeline.extend(task::command(&[b"EXPIRE", b"log", b"9999"]));
+                if writes_others {
+                    pipeline.extend(task::command(&[b"SET", &number.to_be_bytes(), b"v"]));
+                }
+                shard.received(client, &pipeline);
+                shard.turn();
+                let output = String::from_utf8_lossy(shard.output(client)).into_owned();
+                shard.sent(client, output.len());
+                assert!(!output.contains('-'), "{policy}: {output}");
+                assert!(bytes(&shard) < LIMIT + LIMIT / 10, "{policy}: {} bytes", bytes(&shard));
+            }
+        }
+    }
+
+    #[test]
+    fn a_value_that_never_fits_evicts_nothing() {
+        let (mut shard, client) = shard(Policy::AllLru);
+        for number in 0..1000_u32 {
+            send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+        }
+        let output = send_command(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT + 1]]);
+        assert!(output.starts_with(b"-OOM this write exceeds"), "{}", output.escape_ascii());
+        wait(&mut shard);
+        let grow = [&b"SETRANGE"[..], b"k", b"4194305", b"x"];
+        assert!(send_command(&mut shard, client, &grow).starts_with(b"-ERR string exceeds"));
+        wait(&mut shard);
+        assert_eq!(send_command(&mut shard, client, &[b"DBSIZE"]), b":1000\r\n");
+        assert_eq!(
+            send_command(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT / 2]]),
+            b"+OK\r\n"
+        );
+    }
+
+    /// The leader would accept it, and the other node would make all leaders evict for it.
+    #[test]
+    fn a_value_that_does_not_fit_another_node_evicts_nothing() {
+        let (mut shard, client) = shard(Policy::AllLru);
+        send_command(&mut shard, client, &[b"SET", b"small", b"v"]);
+        let members = Members { least_room: Some(1 << 20), ..Members::default() };
+        shard.control(Control::Members(members.into()));
+        let output = send_command(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT / 2]]);
+        assert!(output.starts_with(b"-OOM this write exceeds"), "{}", output.escape_ascii());
+        let grow = [&b"SETRANGE"[..], b"k", b"2000000", b"x"];
+        assert!(send_command(&mut shard, client, &grow).starts_with(b"-ERR string exceeds"));
+        assert_eq!(send_command(&mut shard, client, &[b"DBSIZE"]), b":1\r\n");
+        configure(&mut shard, &Setting::Policy(Policy::Refuse));
+        assert_eq!(
+            send_command(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT / 2]]),
+            b"+OK\r\n"
+        );
+    }
+
+    /// A command of 40 bytes adds a quarter of the limit.
+    #[test]
+    fn short_commands_that_make_long_values_stay_near_the_limit() {
+        for policy in [Policy::AllLru, Policy::VolatileLru] {
+            let (mut shard, client) = shard(policy);
+            for number in 0..2000_u32 {
+                let set = [b"SET", &number.to_be_bytes()[..], &[b'x'; 100], b"EX", b"9999"];
+                send_command(&mut shard, client, &set);
+            }
+            let offset = (LIMIT / 4).to_string();
+            for number in 0..60_u32 {
+                let key = [b"long", &number.to_be_bytes()[..]].concat();
+                send_command(&mut shard, client, &[b"SETRANGE", &key, offset.as_bytes(), b"x"]);
+                assert!(bytes(&shard) < 2 * LIMIT, "{policy}: {} bytes", bytes(&shard));
+            }
+        }
+    }
+
+    #[test]
+    fn eviction_frees_memory_for_a_transaction() {
+        let (mut shard, client) = shard(Policy::AllLfu);
+        for number in 0..60_000_u32 {
+            send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+        }
+        let long = vec![b'x'; 200_000];
+        send_command(&mut shard, client, &[b"MULTI"]);
+        for key in [b"{k}1", b"{k}2"] {
+            assert_eq!(send_command(&mut shard, client, &[b"SET", key, &long]), b"+QUEUED\r\n");
+        }
+        assert_eq!(send_command(&mut shard, client, &[b"EXEC"]), b"*2\r\n+OK\r\n+OK\r\n");
+        assert_eq!(send_command(&mut shard, client, &[b"TYPE", b"{k}1"]), b"+string\r\n");
+        assert_eq!(send_command(&mut shard, client, &[b"OBJECT", b"FREQ", b"{k}1"]), b":0\r\n");
+    }
+
+    /// A single victim must not be taken as evidence that more exist.
+    #[test]
+    fn the_limit_holds_when_few_entries_are_evictable() {
+        let (mut shard, client) = shard(Policy::VolatileLru);
+        for number in 0..20_000_u32 {
+            send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+        }
+        for number in 20_000..24_000_u32 {
+            let (key, value) = (number.to_be_bytes(), vec![b'x'; 20_000]);
+            let set = [b"SET", &key[..], &value, b"EX", b"9999"];
+            send_command(&mut shard, client, &set[..if number.is_multiple_of(50) { 5 } else { 3 }]);
+            assert!(bytes(&shard) < LIMIT + LIMIT / 20, "{} bytes", bytes(&shard));
+        }
+    }
+
+    #[test]
+    fn nothing_is_refused_once_memory_is_free_again() {
+        let (mut shard, client) = shard(Policy::VolatileLru);
+        for number in 0..60_000_u32 {
+            send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+        }
+        assert!(shard.slots.eviction.has_nothing_evictable);
+        send_command(&mut shard, client, &[b"FLUSHALL"]);
+        wait(&mut shard);
+        for number in 0..60_000_u32 {
+            let set = [b"SET", &number.to_be_bytes()[..], &[b'x'; 100], b"EX", b"9999"];
+            assert_eq!(send_command(&mut shard, client, &set), b"+OK\r\n", "{number}");
+        }
+    }
+
+    /// The candidate with the shortest TTL is remembered between turns, and may lose its TTL
+    /// meanwhile.
+    #[test]
+    fn a_key_that_lost_its_ttl_is_not_evicted() {
+        let (mut shard, client) = shard(Policy::VolatileTtl);
+        let mut number = 0_u32;
+        while shard.env.context.counters.evicted == 0 {
+            let set = [b"SET", &number.to_be_bytes()[..], &[b'x'; 100], b"EX", b"9999"];
+            send_command(&mut shard, client, &set);
+            number += 1;
+        }
+        for number in 0..number {
+            send_command(&mut shard, client, &[b"PERSIST", &number.to_be_bytes()]);
+        }
+        let evicted = shard.env.context.counters.evicted;
+        for number in number..number + 20_000 {
+            send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
+        }
+        assert_eq!(shard.env.context.counters.evicted, evicted);
+        assert_eq!(shard.env.context.counters.lookups.hits, 0, "nobody has read");
+    }
+
+    /// A shard that is full of small entries with a TTL.
+    fn full(policy: Policy) -> (Shard, ConnectionId) {
+        let (mut shard, client) = shard(policy);
+        for number in 0..5000_u32 {
+            send_command(
+                &mut shard,
+                client,
+                &[b"SET", &number.to_be_bytes(), &[b'x'; 1000], b"EX", b"99"],
+            );
+        }
+        (shard, client)
+    }
+
+    #[test]
+    fn long_values_are_accepted_when_all_entries_are_evictable() {
+        for policy in [Policy::VolatileLru, Policy::VolatileTtl] {
+            let (mut shard, client) = full(policy);
+            let set =
+                |key: u8| task::command(&[b"SET", &[key], &vec![key; 200_000], b"EX", b"999"]);
+            shard.received(client, &(0..40).flat_map(set).collect::<Vec<u8>>());
+            shard.turn();
+            assert_eq!(String::from_utf8_lossy(shard.output(client)), "+OK\r\n".repeat(40));
+        }
+    }
+
+    #[test]
+    fn a_long_value_is_not_evicted_to_make_room_for_itself() {
+        for key in [b"a", b"b", b"c"] {
+            let (mut shard, client) = full(Policy::AllLru);
+            send_command(&mut shard, client, &[b"SET", key, &vec![b'x'; LIMIT / 4 * 3]]);
+            (0..20).for_each(|_| wait(&mut shard));
+            assert_eq!(send_command(&mut shard, client, &[b"EXISTS", key]), b":1\r\n");
+        }
+    }
+
+    #[test]
+    fn a_value_that_never_fits_fails_the_command_in_every_slot() {
+        let (mut shard, client) = shard(Policy::AllLru);
+        let long = vec![b'x'; LIMIT + 1];
+        assert!(
+            send_command(&mut shard, client, &[b"MSET", b"a", b"1", b"b", &long])
+                .starts_with(b"-OOM")
+        );
+        for queued in [&[&b"MULTI"[..]][..], &[b"SET", b"b", &long], &[b"SET", b"a", b"1"]] {
+            send_command(&mut shard, client, queued);
+        }
+        assert!(send_command(&mut shard, client, &[b"EXEC"]).starts_with(b"-EXECABORT"));
+        assert_eq!(send_command(&mut shard, client, &[b"DBSIZE"]), b":0\r\n");
+    }
+}

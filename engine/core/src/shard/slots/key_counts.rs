@@ -1,0 +1,44 @@
+//! Counts a shard's keys for INFO.
+
+use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
+use piccolo_store::slot_set::SlotSet;
+
+use super::Slots;
+use crate::shard::context::Context;
+use crate::shard::task::KeyCounts;
+
+/// Entries of each database that a shard samples to estimate the average TTL.
+const SAMPLE_ENTRIES: usize = 256;
+
+impl Slots {
+    /// Answers a [request](KeyCounts::is_request) for the slots in it that this shard leads.
+    #[cold]
+    pub(super) fn count_keys(&self, context: &Context, request: &[u8], reply: &mut Reply<'_>) {
+        let leads = context.counters.tally.leads();
+        let counted: SlotSet =
+            KeyCounts::requested(request).filter(|slot| leads.contains(*slot)).collect();
+        let (mut all, mut visits) = (KeyCounts::default(), [0; Database::COUNT]);
+        let tables =
+            counted.iter().flat_map(|slot| self.local_slots[self.slot_index(slot)].table.iter());
+        for (database, table) in tables.filter(|(database, _)| *database != Database::SCRIPTS) {
+            let counts = all.0.entry(database.number().into()).or_default();
+            counts.keys += table.len() as u64;
+            counts.expiring += table.expiring() as u64;
+            let visits = &mut visits[usize::from(database.number())];
+            if table.expiring() == 0 || *visits >= SAMPLE_ENTRIES {
+                continue;
+            }
+            table.walk(&context.hasher, 0, |_, entry| {
+                if let Some(at) = entry.expires.filter(|at| *at > context.now.wall) {
+                    let millis = at.0 - context.now.wall.0;
+                    counts.samples += 1;
+                    counts.sampled_millis = counts.sampled_millis.saturating_add(millis);
+                }
+                *visits += 1;
+                *visits < SAMPLE_ENTRIES
+            });
+        }
+        all.write_answer(&counted, reply);
+    }
+}

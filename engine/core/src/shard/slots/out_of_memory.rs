@@ -1,0 +1,413 @@
+//! Out-of-memory handling: whether a command triggers eviction or is refused with an OOM error.
+//!
+//! The slot's leader decides. The shard that receives a command also checks in advance, as far as
+//! it knows, so that a multi-slot command is refused either entirely or not at all.
+
+use piccolo_command::Command;
+use piccolo_command::run::{NEVER_FITS, OUT_OF_MEMORY};
+use piccolo_resp::Args;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::key_slot::slot_of;
+use piccolo_store::Policy;
+
+use super::Slots;
+use super::eviction::table_of;
+use super::eviction_balance;
+use super::routes::Destination;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::task::{Queued, with_args};
+use crate::stats::counters::SharedCounters;
+
+/// Entries that one eviction step visits: about a millisecond, if all are evicted.
+pub(super) const STEP_VISITS_MAX: usize = 2048;
+
+/// Entries that eviction visits before a command that finds the node full.
+pub(super) const COMMAND_VISITS_MAX: usize = 256;
+
+/// Above this percentage of its limit, a node with eviction is assumed to have nothing evictable.
+const OVERFULL_PERCENT: u32 = 110;
+
+/// The percentage of its limit that a node may reach while other shards or leaders evict.
+const OVERSHOOT_PERCENT_MAX: u32 = 150;
+
+const NEVER_EVICTED: &str = "OOM command not allowed when used memory > 'maxmemory'. Single-slot \
+     databases (16 to 31) are never evicted: raise 'maxmemory', or delete keys";
+
+const NONE_EXPIRES: &str = "OOM command not allowed when used memory > 'maxmemory'. The \
+     maxmemory-policy evicts only keys with a time to live, and none is left: raise 'maxmemory', \
+     or CONFIG SET maxmemory-policy allkeys-lru, on every node";
+
+const LED_ELSEWHERE: &str = "OOM command not allowed when used memory > 'maxmemory'. This node has \
+     nothing left to evict, and other nodes lead the keys that fill the memory: raise 'maxmemory', \
+     or check that every node has this maxmemory-policy";
+
+impl Slots {
+    /// Runs background eviction for up to about a millisecond.
+    pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
+        let bytes = self.eviction.bytes_to_evict(&env.context);
+        self.eviction.retry_if_grown(&env.context);
+        self.eviction.retry_at.take_if(|retry_at| *retry_at <= env.context.now.moment);
+        self.eviction.has_more_work = self.eviction.retry_at.is_none()
+            && bytes > 0
+            && self.evict(env, bytes, STEP_VISITS_MAX) < bytes
+            && self.eviction.retry_at.is_none();
+        if env.context.shards > 1 && self.eviction.publish(&env.context) {
+            env.mesh.broadcast(&ShardRequest::Evict);
+        }
+    }
+
+    /// The OOM error for commands that need memory in the slot at `slot_index`, if any. With
+    /// eviction, this first frees twice the request's `bytes`. It then refuses only if nothing is
+    /// evictable, or if the request could never fit and all other entries would be evicted in vain.
+    pub(crate) fn memory_refusal(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        database: Database,
+        bytes: usize,
+    ) -> Option<&'static str> {
+        if !database.is_cache() {
+            let is_refused = self.is_full_of_unevictable(&env.context, slot_index)
+                || self.evict_or_refuse(env, slot_index, bytes);
+            return is_refused.then_some(NEVER_EVICTED);
+        }
+        if env.context.memory.policy.evicts() && bytes > env.context.memory.smallest_node_bytes {
+            return Some(NEVER_FITS);
+        }
+        if self.eviction.has_nothing_evictable && will_leaders_evict(&env.context) {
+            // The entry that is written now will be evictable.
+            self.eviction.restart_search();
+        }
+        self.evict_or_refuse(env, slot_index, bytes).then(|| oom_error(&env.context))
+    }
+
+    /// Whether non-evictable data fills a node that holds the slot at `slot_index`. Without this
+    /// check, that data could grow without bound for as long as clients write evictable keys.
+    fn is_full_of_unevictable(&self, context: &Context, slot_index: usize) -> bool {
+        let mut voters =
+            self.local_slots[slot_index].group.iter().flat_map(|group| &group.config().voters);
+        voters.any(|id| context.members.full.get(id) > Some(&OVERFULL_PERCENT))
+            && !will_leaders_evict(context)
+            || context.is_full()
+                && SharedCounters::unevictable_bytes(&context.shared)
+                    > context.memory.node_bytes_max
+    }
+
+    fn evict_or_refuse(&mut self, env: &mut ShardEnv, slot_index: usize, bytes: usize) -> bool {
+        if !self.lacks_memory(&env.context, slot_index) {
+            return false;
+        }
+        if !env.context.memory.policy.evicts() {
+            return true;
+        }
+        self.eviction.retry_if_grown(&env.context);
+        if env.context.is_full() && !self.eviction.has_nothing_evictable {
+            self.evict_for_command(env, bytes);
+        }
+        let context = &env.context;
+        // A shard that leads no entries does not count as having nothing evictable, but a write may
+        // add an entry that never expires.
+        let is_hopeless = context.memory.policy.is_volatile()
+            && self.eviction.is_exhausted(context)
+            && context.is_full()
+            && (context.counters.tally.followed() == 0
+                || self.eviction.is_far_above_limit(context));
+        !self.can_free_memory(context) || is_hopeless && !will_sibling_evict(context)
+    }
+
+    /// Evicts for a command of `bytes` bytes that finds the node full.
+    fn evict_for_command(&mut self, env: &mut ShardEnv, bytes: usize) {
+        let bytes_to_evict = self.eviction.bytes_to_evict(&env.context);
+        if !self.eviction.is_far_above_limit(&env.context) {
+            self.evict(env, bytes_to_evict.min(2 * bytes), COMMAND_VISITS_MAX);
+            return;
+        }
+        // A short command can create a long value, few entries may be evictable, or those may be
+        // used between two steps. Memory would then keep growing during the search for victims.
+        let mut freed = self.evict(env, bytes_to_evict, STEP_VISITS_MAX);
+        while let wanted @ 1.. = self.bytes_due(&env.context, bytes.saturating_sub(freed)) {
+            freed += self.evict(env, wanted, STEP_VISITS_MAX);
+        }
+    }
+
+    /// Bytes to evict before executing a command that still lacks memory for `uncovered` bytes.
+    fn bytes_due(&mut self, context: &Context, uncovered: usize) -> usize {
+        let eviction = &mut self.eviction;
+        if eviction.retry_at.is_some() || eviction.waits_for_siblings(context) {
+            0
+        } else if !context.memory.policy.is_volatile() {
+            if eviction.is_urgent(context) { uncovered } else { 0 }
+        } else if eviction.is_far_above_limit(context) {
+            uncovered.max(eviction.excess(context).saturating_sub(context.memory.limit() / 2))
+        } else {
+            0
+        }
+    }
+
+    /// Evicts about `bytes` bytes of entries as changes of their slots, visiting at most `visits`
+    /// entries. Returns the size of the victims.
+    fn evict(&mut self, env: &mut ShardEnv, bytes: usize, visits: usize) -> usize {
+        let mut victims = std::mem::take(&mut self.eviction.victims);
+        self.eviction.find_victims(
+            &env.context,
+            &mut self.local_slots,
+            bytes,
+            visits,
+            &mut victims,
+        );
+        for (number, found) in victims.by_table() {
+            let (slot_index, database) = table_of(number);
+            if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.serves()) {
+                let mut evicted = 0;
+                let policy = env.context.memory.policy;
+                self.change(env, slot_index, |keyspace, _| {
+                    keyspace.select(database);
+                    evicted = keyspace.evict(policy, found);
+                });
+                env.context.counters.evicted += evicted as u64;
+            }
+        }
+        let freed = victims.bytes;
+        victims.clear();
+        self.eviction.victims = victims;
+        freed
+    }
+
+    /// Whether the slot at `slot_index` must not grow, because this node or another voter is full.
+    /// A follower accepts every change from its leader, so the leader has to check.
+    fn lacks_memory(&self, context: &Context, slot_index: usize) -> bool {
+        let members = &context.members;
+        let group =
+            self.local_slots[slot_index].group.as_ref().filter(|_| !members.full.is_empty());
+        context.is_full()
+            || group
+                .is_some_and(|group| group.config().voters.iter().any(|id| members.is_full(*id)))
+    }
+
+    /// The error with which the leader would refuse a command, as far as this shard knows. `slot`
+    /// is the slot of all its keys, if they share one.
+    pub(crate) fn early_refusal(
+        &self,
+        context: &Context,
+        command: &Command,
+        slot: Option<Slot>,
+        args: &Args<'_>,
+    ) -> Option<&'static str> {
+        if let Some(text) = self.disk_refusal(context, command) {
+            return Some(text);
+        }
+        let memory = &context.memory;
+        if command.needs_memory()
+            && memory.policy.evicts()
+            && args.iter().any(|word| word.len() > memory.smallest_node_bytes)
+        {
+            return Some(NEVER_FITS);
+        }
+        self.lacks_memory_for(context, command, slot, args).then(|| oom_error(context))
+    }
+
+    fn lacks_memory_for(
+        &self,
+        context: &Context,
+        command: &Command,
+        slot: Option<Slot>,
+        args: &Args<'_>,
+    ) -> bool {
+        // With eviction, the leader frees memory when it executes the command.
+        if !command.needs_memory() || self.can_free_memory(context) || !is_any_node_full(context) {
+            return false;
+        }
+        let mut keys = command.keys(args).map(|index| slot_of(args.get(index)));
+        slot.map_or_else(
+            || keys.any(|slot| self.lacks_memory_at_leader(context, slot)),
+            |slot| self.lacks_memory_at_leader(context, slot),
+        )
+    }
+
+    /// The error for a transaction, if any of its commands would be refused.
+    pub(crate) fn transaction_refusal(
+        &self,
+        context: &Context,
+        queue: &[Queued],
+    ) -> Option<&'static str> {
+        let of_disk = queue.iter().find_map(|queued| self.disk_refusal(context, queued.command));
+        of_disk.or(self.lacks_memory_for_any(context, queue).then(|| oom_error(context)))
+    }
+
+    /// A node that leads no slots forwards all commands, whatever the state of its own disk.
+    fn disk_refusal(&self, context: &Context, command: &Command) -> Option<&'static str> {
+        Some(
+            self.feed
+                .disk
+                .as_ref()
+                .filter(|_| context.counters.slots_led > 0)?
+                .refusal_of(command)?
+                .text(),
+        )
+    }
+
+    fn lacks_memory_for_any(&self, context: &Context, queue: &[Queued]) -> bool {
+        !self.can_free_memory(context)
+            && is_any_node_full(context)
+            && queue.iter().any(|queued| {
+                let Queued { command, slot, .. } = queued;
+                with_args(queued, |args| self.lacks_memory_for(context, command, *slot, args))
+            })
+    }
+
+    fn can_free_memory(&self, context: &Context) -> bool {
+        let has_nothing_evictable =
+            self.eviction.has_nothing_evictable && self.eviction.is_exhausted(context);
+        context.memory.policy.evicts()
+            && (!has_nothing_evictable
+                || will_sibling_evict(context)
+                || will_leaders_evict(context))
+    }
+
+    fn lacks_memory_at_leader(&self, context: &Context, slot: Slot) -> bool {
+        match self.destination(context, slot, 0) {
+            Destination::Here => self.lacks_memory(context, self.slot_index(slot)),
+            Destination::Sibling(_) => context.is_full(),
+            Destination::Peer(node, _) => context.members.is_full(node),
+            Destination::Nowhere => false,
+        }
+    }
+}
+
+/// Whether non-evictable databases have crowded out the entries led here, but still fit. All other
+/// entries are evictable, and their leaders will evict them shortly.
+#[cold]
+fn will_leaders_evict(context: &Context) -> bool {
+    let Context { memory, shared, .. } = context;
+    let smallest_limit = memory.smallest_node_bytes;
+    memory.policy.evicts()
+        && !memory.policy.is_volatile()
+        && (smallest_limit / 100..=smallest_limit)
+            .contains(&SharedCounters::unevictable_bytes(shared))
+        && is_overshoot_tolerable(context)
+}
+
+/// Whether a sibling will evict shortly, so that a write can be accepted without waiting.
+#[cold]
+fn will_sibling_evict(context: &Context) -> bool {
+    eviction_balance::can_sibling_evict(context) && is_overshoot_tolerable(context)
+}
+
+/// Whether every node is close enough to its limit to accept writes while others evict.
+fn is_overshoot_tolerable(context: &Context) -> bool {
+    let held = context.measure_memory() as u64;
+    let percent = (held * 100).checked_div(context.memory.node_bytes_max as u64).unwrap_or(0);
+    percent <= OVERSHOOT_PERCENT_MAX.into()
+        && context.members.full.values().all(|percent| *percent <= OVERSHOOT_PERCENT_MAX)
+}
+
+/// The OOM error whose advice fits the current policy.
+#[cold]
+fn oom_error(context: &Context) -> &'static str {
+    let Context { memory, shared, .. } = context;
+    let unevictable = SharedCounters::unevictable_bytes(shared);
+    match memory.policy {
+        _ if unevictable > memory.smallest_node_bytes => NEVER_EVICTED,
+        Policy::Refuse => OUT_OF_MEMORY,
+        _ if unevictable > memory.smallest_node_bytes / 2 => NEVER_EVICTED,
+        policy if policy.is_volatile() => NONE_EXPIRES,
+        _ => LED_ELSEWHERE,
+    }
+}
+
+fn is_any_node_full(context: &Context) -> bool {
+    !context.members.full.is_empty() || context.is_full()
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::link::RequestKind;
+    use piccolo_schema::time::Now;
+
+    use crate::shard::context::settings::Setting;
+    use crate::shard::mesh::work::ReturnAddress;
+    use crate::shard::testing::{
+        LinkResponse, configure, connect, exchange, leader, link_responses, pair, send_line, serve,
+        work,
+    };
+    use crate::shard::{Shard, task};
+
+    const REFUSED: &str = "-OOM command not allowed when used memory > 'maxmemory'. Raise \
+                           'maxmemory', or enable eviction: CONFIG SET maxmemory-policy \
+                           allkeys-lru, on every node\r\n";
+
+    #[test]
+    fn a_transaction_that_finds_no_memory_has_no_effect() {
+        let mut shard = leader(Now::default());
+        let client = connect(&mut shard);
+        send_line(&mut shard, client, "SET {order}:draft only");
+        let queue = ["MULTI", "SET {order}:final only", "DEL {order}:draft"];
+        assert!(
+            queue.map(|line| send_line(&mut shard, client, line))[1..]
+                .iter()
+                .all(|s| s == "+QUEUED\r\n")
+        );
+        configure(&mut shard, &Setting::MemoryMax(1));
+        let output = send_line(&mut shard, client, "EXEC");
+        assert!(
+            output.starts_with("-EXECABORT Transaction discarded because of: OOM "),
+            "{output}"
+        );
+        assert_eq!(queue.map(|line| send_line(&mut shard, client, line))[1], REFUSED);
+        let output = send_line(&mut shard, client, "EXEC");
+        assert_eq!(output, "-EXECABORT Transaction discarded because of previous errors.\r\n");
+        assert_eq!(send_line(&mut shard, client, "MSET {order}:a 1 {other}:b 2"), REFUSED);
+        // Commands that only read or free memory still run.
+        for line in ["MULTI", "GET {order}:draft", "DEL {order}:draft"] {
+            send_line(&mut shard, client, line);
+        }
+        assert_eq!(send_line(&mut shard, client, "EXEC"), "*2\r\n$4\r\nonly\r\n:1\r\n");
+        assert_eq!(shard.env.context.counters.tally.led(), 0);
+    }
+
+    /// The node that forwarded the transaction did not know that the leader is full.
+    #[test]
+    fn a_forwarded_transaction_that_finds_no_memory_has_no_effect() {
+        let mut shard = leader(Now::default());
+        configure(&mut shard, &Setting::MemoryMax(1));
+        let link = shard.accept_link();
+        let submit = |shard: &mut Shard, id, kind, body: &[u8]| {
+            serve(shard, ReturnAddress::Link(link, id), &work(b"k", kind, body));
+        };
+        let [first, second] =
+            [&[&b"SET"[..], b"k", b"v"][..], &[b"SET", b"k", b"w"]].map(task::command);
+        submit(&mut shard, 1, RequestKind::Command, &first);
+        submit(
+            &mut shard,
+            2,
+            RequestKind::Unit,
+            &[&task::command(&[b"GET", b"k"])[..], &second].concat(),
+        );
+        let output = link_responses(&mut shard, link);
+        let [LinkResponse::Reply(1, one), LinkResponse::Reply(2, transaction)] = &output[..] else {
+            panic!("{output:?}")
+        };
+        assert_eq!((&one[..], &transaction[..12]), (&b"+OK\r\n"[..], &b"-EXECABORT T"[..]));
+        assert_eq!(shard.env.context.counters.tally.led(), 1);
+    }
+
+    /// `k1` is in a slot of the first shard, `k` in a slot of the second.
+    #[test]
+    fn each_slot_of_a_transaction_applies_all_or_nothing_and_reports_it() {
+        let mut shards = pair(Now::default());
+        let client = connect(&mut shards[0]);
+        shards[0].received(client, b"SET k 1\r\nMULTI\r\nSET k1 2\r\nDEL k\r\nSET k 3\r\nEXEC\r\n");
+        shards[0].turn();
+        exchange(&mut shards);
+        // The first shard does not learn of this limit.
+        configure(&mut shards[1], &Setting::MemoryMax(1));
+        (0..6).for_each(|_| exchange(&mut shards));
+        let output = String::from_utf8_lossy(shards[0].output(client)).into_owned();
+        let queued = "+QUEUED\r\n".repeat(3);
+        assert_eq!(output, format!("+OK\r\n+OK\r\n{queued}*3\r\n+OK\r\n{REFUSED}{REFUSED}"));
+        assert_eq!(shards.map(|shard| shard.env.context.counters.tally.led()), [1, 1]);
+    }
+}

@@ -1,0 +1,154 @@
+//! The routing table: the leader of each slot, as far as this shard knows.
+
+use piccolo_ring::group::Lane;
+use piccolo_schema::ids::{Era, NodeId, Slot, Term};
+use piccolo_schema::link::ROUTE_RANGES;
+use piccolo_schema::slot_message::Route;
+use piccolo_store::slot_set::SlotSet;
+
+/// Slots per range. Nodes compare their routes by one digest for each range.
+const RANGE_SLOTS: usize = Slot::COUNT as usize / ROUTE_RANGES;
+
+/// A route for every slot. The greater (era, term) wins, so the order of updates does not matter.
+#[derive(Debug)]
+pub(crate) struct Routes {
+    table: Vec<Route>,
+    digests: [u64; ROUTE_RANGES],
+    changes: u64,
+    /// Slots whose requests this shard executes or holds, regardless of their routes.
+    here: SlotSet,
+    /// How often a slot has entered or left `here`.
+    here_changes: u64,
+}
+
+impl Routes {
+    pub(crate) fn new() -> Self {
+        let unknown = |slot| Route { slot, era: Era(0), term: Term(0), leader: NodeId::NONE };
+        let (table, digests) = (Slot::all().map(unknown).collect(), [0; ROUTE_RANGES]);
+        Self { table, digests, changes: 0, here: SlotSet::default(), here_changes: 0 }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, slot: Slot) -> &Route {
+        &self.table[slot.index()]
+    }
+
+    /// Merges a route. Returns whether the table changed.
+    pub(super) fn learn(&mut self, route: &Route) -> bool {
+        let known = &mut self.table[route.slot.index()];
+        let newer = (route.era, route.term) > (known.era, known.term);
+        let fills_in_leader = (route.era, route.term) == (known.era, known.term)
+            && !known.leader.is_some()
+            && route.leader.is_some();
+        if !route.leader.is_some() || !(newer || fills_in_leader) {
+            return false;
+        }
+        let digest = &mut self.digests[route.slot.index() / RANGE_SLOTS];
+        *digest ^= mix(known) ^ mix(route);
+        *known = *route;
+        self.changes += 1;
+        true
+    }
+
+    /// The number of changes so far. Equal counts mean equal routes.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Whether this shard executes or holds the requests for `slot`, regardless of its route.
+    #[inline]
+    pub(super) fn is_here(&self, slot: Slot) -> bool {
+        self.here.contains(slot)
+    }
+
+    #[inline]
+    pub(super) fn set_here(&mut self, slot: Slot, is_here: bool) {
+        if self.here.contains(slot) != is_here {
+            self.here.set(slot, is_here);
+            self.here_changes += 1;
+        }
+    }
+
+    /// Equal counts mean equal destinations. An election changes a destination before it changes a
+    /// route, because a candidate holds requests itself.
+    #[inline]
+    pub(crate) fn destination_changes(&self) -> u64 {
+        self.changes + self.here_changes
+    }
+
+    pub(crate) fn digests(&self) -> &[u64; ROUTE_RANGES] {
+        &self.digests
+    }
+
+    /// The routes in the ranges whose digests differ from `theirs`.
+    pub(crate) fn differing<'a>(
+        &'a self,
+        theirs: &'a [u64; ROUTE_RANGES],
+    ) -> impl Iterator<Item = &'a Route> {
+        let ranges = (0..ROUTE_RANGES).filter(|range| self.digests[*range] != theirs[*range]);
+        ranges
+            .flat_map(|range| &self.table[range * RANGE_SLOTS..(range + 1) * RANGE_SLOTS])
+            .filter(|route| route.leader.is_some())
+    }
+}
+
+/// A hash that is equal on every node: multiplications and shifts with splitmix64's constants.
+fn mix(route: &Route) -> u64 {
+    if !route.leader.is_some() {
+        return 0;
+    }
+    let leader = (route.leader.0 >> 64) as u64 ^ route.leader.0 as u64;
+    let slot_and_term = u64::from(route.slot.number()) << 32 | u64::from(route.term.0);
+    let mut x =
+        leader.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ slot_and_term ^ route.era.0.rotate_left(24);
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}
+
+/// Where the leader of a slot is believed to be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Destination {
+    /// In this shard.
+    Here,
+    /// In another shard of this node.
+    Sibling(u16),
+    /// On another node, reached over this lane.
+    Peer(NodeId, Lane),
+    /// No leader is known.
+    Nowhere,
+}
+
+impl Destination {
+    /// Whether it uses the bulk link, where small requests on the ordinary link may overtake it.
+    pub(crate) fn is_bulk(self) -> bool {
+        matches!(self, Self::Peer(_, Lane::Bulk))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(slot: u16, term: u32, leader: u128) -> Route {
+        let slot = Slot::new(slot).unwrap();
+        Route { slot, era: Era::FIRST, term: Term(term), leader: NodeId(leader) }
+    }
+
+    #[test]
+    fn updates_in_any_order_give_the_same_routes_and_digests() {
+        let updates = [route(5, 1, 7), route(5, 2, 8), route(300, 1, 7), route(5, 1, 7)];
+        let (mut forth, mut back) = (Routes::new(), Routes::new());
+        assert_eq!(updates.map(|route| forth.learn(&route)), [true, true, true, false]);
+        let back_again = [updates[3], updates[2], updates[1], updates[0]];
+        assert_eq!(back_again.map(|route| back.learn(&route)), [true, true, true, false]);
+        assert_eq!(forth.table, back.table);
+        assert_eq!(forth.digests(), back.digests());
+        assert_eq!(forth.differing(back.digests()).count(), 0);
+        let empty = Routes::new();
+        assert_eq!(
+            forth.differing(empty.digests()).copied().collect::<Vec<_>>(),
+            [route(5, 2, 8), route(300, 1, 7)]
+        );
+    }
+}

@@ -1,0 +1,47 @@
+//! Reusable buffers for executing commands.
+
+use piccolo_resp::{Span, ValueChunk};
+use piccolo_ring::group::Effect;
+use piccolo_schema::arena::Arena;
+use piccolo_store::keyspace::Changes;
+
+/// Capacity of the reply buffer that is kept between commands. Most replies fit.
+pub(super) const SCRATCH_BYTES_KEPT: usize = 64 << 10;
+
+/// Capacity for argument spans that is kept between commands.
+const SPANS_KEPT: usize = 1024;
+
+/// Buffers that are empty between uses, and kept to avoid allocations.
+#[derive(Debug, Default)]
+pub(super) struct Scratch {
+    /// The reply to the current request.
+    pub(super) reply: Vec<u8>,
+    /// The value in that reply, if it is long.
+    pub(super) chunks: Vec<ValueChunk>,
+    /// The argument spans of one command.
+    pub(super) spans: Vec<Span>,
+    /// The changes that the request makes.
+    pub(super) changes: Changes,
+    /// The arena for records that are sent to followers.
+    pub(super) replicated_records: Arena,
+    /// The effects that a replica emits.
+    pub(super) effects: Vec<Effect>,
+    /// The slot index and key hash of each upcoming request, for prefetching.
+    pub(super) to_prefetch: Vec<(usize, u64)>,
+}
+
+impl Scratch {
+    /// Takes the reply buffer back, and clears it.
+    pub(super) fn recycle_reply(&mut self, mut reply: Vec<u8>) {
+        reply.clear();
+        reply.shrink_to(SCRATCH_BYTES_KEPT);
+        self.reply = reply;
+    }
+
+    /// Takes the span buffer back, and clears it.
+    pub(super) fn recycle_spans(&mut self, mut spans: Vec<Span>) {
+        spans.clear();
+        spans.shrink_to(SPANS_KEPT);
+        self.spans = spans;
+    }
+}

@@ -1,0 +1,394 @@
+//! The slow path of a request: it is executed, held until the leader is known, or redirected.
+
+use piccolo_command::run::Execution;
+use piccolo_command::script::ScriptLimits;
+use piccolo_resp::Args;
+use piccolo_resp::reply;
+use piccolo_resp::reply::Reply;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::limits::BODY_BYTES_MAX;
+use piccolo_schema::link::{Outcome, RequestKind};
+use piccolo_store::Tables;
+use piccolo_store::keyspace::Keyspace;
+
+use super::Slots;
+use super::scratch::SCRATCH_BYTES_KEPT;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::answers::Answer;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::too_long;
+use crate::shard::mesh::work::{Requester, Work, WorkHeader};
+use crate::shard::task::KeyCounts;
+
+impl Slots {
+    /// Executes, holds or redirects a request. The outcome goes to `requester`.
+    pub(crate) fn serve(&mut self, env: &mut ShardEnv, work: &Work<'_>, requester: Requester) {
+        if work.head.deadline <= env.context.now.moment {
+            // Past its deadline, and the client already got UNKNOWN: do not execute.
+            return env.refuse(requester, ClusterError::NotServed(work.head.slot));
+        }
+        let slot_index = self.slot_index(work.head.slot);
+        let local_slot = &mut self.local_slots[slot_index];
+        if local_slot.check_fence(work) {
+            return self.redirect(env, slot_index, work, requester);
+        }
+        let can_run_now = !local_slot.has_held()
+            && !self.turn_budget.is_exhausted()
+            && !self.feed.must_wait(work);
+        let needs_voter = local_slot.needs_second_voter_for(work);
+        let serves = self.may_serve(&env.context, slot_index);
+        let awaits_voter = serves && needs_voter && self.request_second_voter(env, slot_index);
+        if serves && can_run_now && !awaits_voter {
+            self.execute(env, slot_index, work, requester);
+        } else if self.local_slots[slot_index].accepts_requests() {
+            self.to_resume.insert(work.head.slot);
+            if self.local_slots[slot_index].hold(work, requester) {
+                return;
+            }
+            // The queue is full. Drain it rather than refuse a request only to keep the turn short.
+            while serves && self.resume_oldest(env, slot_index, true) {}
+            if !serves || awaits_voter || self.local_slots[slot_index].has_held() {
+                return env.refuse(requester, ClusterError::Busy);
+            }
+            self.execute(env, slot_index, work, requester);
+        } else {
+            self.redirect(env, slot_index, work, requester);
+        }
+    }
+
+    /// Whether this node leads the slot at `slot_index`, and no other node can currently lead it.
+    /// Reads then see every acknowledged write.
+    #[inline]
+    pub(crate) fn may_serve(&mut self, context: &Context, slot_index: usize) -> bool {
+        self.local_slots[slot_index].may_serve(context.now.moment, &context.members)
+    }
+
+    fn redirect(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &Work<'_>,
+        requester: Requester,
+    ) {
+        let local_slot = &mut self.local_slots[slot_index];
+        local_slot.raise_fence(work, env.context.now.moment);
+        let mut route = *self.routes.get(work.head.slot);
+        if let Some(group) = &local_slot.group
+            && (group.era(), group.term()) > (route.era, route.term)
+            && group.leader().is_some()
+        {
+            route = group.route();
+        }
+        env.answer(requester, Answer::Outcome(Outcome::Bounced(route)));
+    }
+
+    /// Executes a request as the serving leader.
+    fn execute(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        work: &Work<'_>,
+        requester: Requester,
+    ) {
+        let WorkHeader { database, kind, resp3, source, .. } = work.head;
+        if source != env.source() {
+            env.context.slowlog.served(work.body);
+        }
+        let mut reply = std::mem::take(&mut self.scratch.reply);
+        let mut chunks = std::mem::take(&mut self.scratch.chunks);
+        let writer = &mut Reply::new(&mut reply, resp3).with_chunks(&mut chunks);
+        let awaited = self.run(env, slot_index, database, kind, work.body, writer);
+        // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
+        if let (Some(chunk), None) = (chunks.first(), awaited) {
+            env.answer(requester, Answer::Value(&chunk.value));
+        } else {
+            if !chunks.is_empty() {
+                reply = reply::concatenated(&reply, &chunks);
+            }
+            if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
+                reply = too_long::fit_into_frame(kind, &reply, resp3);
+            }
+            self.turn_budget.spend(reply.len());
+            if let Some(version) = awaited {
+                self.pending_replies.push(
+                    &mut self.local_slots[slot_index].pending_replies,
+                    version,
+                    requester,
+                    &reply,
+                );
+            } else if reply.len() > SCRATCH_BYTES_KEPT {
+                env.reply_long(requester, std::mem::take(&mut reply));
+            } else {
+                env.reply(requester, &reply);
+            }
+        }
+        chunks.clear();
+        self.scratch.chunks = chunks;
+        self.scratch.recycle_reply(reply);
+    }
+
+    /// Executes an internal command in a slot that allows the [fast path](Self::fast_path_index),
+    /// and passes the reply to `take`.
+    pub(crate) fn run_internal<R>(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        database: Database,
+        body: &[u8],
+        take: impl FnOnce(&[u8]) -> R,
+    ) -> R {
+        let mut reply = std::mem::take(&mut self.scratch.reply);
+        self.run(
+            env,
+            slot_index,
+            database,
+            RequestKind::Sweep,
+            body,
+            &mut Reply::new(&mut reply, false),
+        );
+        let taken = take(&reply);
+        self.scratch.recycle_reply(reply);
+        taken
+    }
+
+    /// Runs the commands of a request, evicting first if needed. Returns the version that the reply
+    /// must wait for, if any.
+    #[inline]
+    fn run(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        database: Database,
+        kind: RequestKind,
+        body: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Option<Version> {
+        if kind == RequestKind::Sweep && KeyCounts::is_request(body) {
+            self.count_keys(&env.context, body, reply);
+            return None;
+        }
+        self.checkpoint_if_unlogged(slot_index);
+        if let Some(disk) = &self.feed.disk
+            && let Some(fault) = disk.refusal(self.slot_at(slot_index), kind, body)
+        {
+            reply.error(fault.text());
+            return None;
+        }
+        let (slot, oom_error) =
+            (self.slot_at(slot_index), self.memory_refusal(env, slot_index, database, body.len()));
+        let has_databases = env.context.members.all_support_databases();
+        let mut spans = std::mem::take(&mut self.scratch.spans);
+        let awaited = self.change(env, slot_index, |keyspace, scripts| {
+            keyspace.select(database);
+            Execution { slot, body, oom_error, has_databases, spans: &mut spans, scripts }
+                .run(kind, keyspace, reply);
+        });
+        self.turn_budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
+        self.scratch.recycle_spans(spans);
+        if kind == RequestKind::Sweep {
+            self.limit_watches(slot_index);
+        }
+        awaited
+    }
+
+    /// Runs a script in a slot that allows the [fast path](Self::fast_path_index) for writes.
+    pub(crate) fn run_fast_path_script(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        text: &[u8],
+        args: &Args<'_>,
+        terms: ScriptLimits,
+        reply: &mut Reply<'_>,
+    ) {
+        let awaited = self.change(env, slot_index, |keyspace, scripts| {
+            scripts.run(text, args, terms, keyspace, reply);
+        });
+        debug_assert!(awaited.is_none(), "a fast-path script must not wait for replication");
+        self.turn_budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
+    }
+
+    /// Runs a script that declares no keys until it accesses one, and returns that key's slot. The
+    /// script has had no effect yet, and restarts there. A script that uses no key has replied.
+    pub(crate) fn run_to_first_key(
+        &mut self,
+        context: &mut Context,
+        text: &[u8],
+        args: &Args<'_>,
+        only_reads: bool,
+        reply: &mut Reply<'_>,
+    ) -> Option<Slot> {
+        let (mut empty_tables, terms) =
+            (Tables::new(), ScriptLimits { slot: None, only_reads, oom_error: None });
+        let mut keyspace =
+            Keyspace::new(&mut empty_tables, context.hasher, context.now.wall, Version::ZERO, None);
+        let slot = self.scripts.run(text, args, terms, &mut keyspace, reply);
+        self.turn_budget.spend_time(self.scripts.end_execution(&mut context.now.wall));
+        slot
+    }
+
+    /// Whether this turn has used up its reply budget.
+    pub(crate) fn is_turn_budget_exhausted(&self) -> bool {
+        self.turn_budget.is_exhausted()
+    }
+
+    /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
+    #[inline]
+    pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
+        self.turn_budget.reset();
+        if !self.to_resume.is_empty() {
+            self.resume_all_slots(env);
+        }
+    }
+
+    /// Whether held requests may be waiting only for the next turn.
+    pub(crate) fn has_more_work(&self) -> bool {
+        !self.to_resume.is_empty()
+            && (self.turn_budget.exhausted_at.is_some() || self.turn_budget.is_exhausted())
+    }
+
+    fn resume_all_slots(&mut self, env: &mut ShardEnv) {
+        let (mut to_resume, exhausted_at) =
+            (self.to_resume.take(), self.turn_budget.exhausted_at.take());
+        let first = to_resume.partition_point(|slot| Some(*slot) <= exhausted_at);
+        to_resume.rotate_left(first);
+        for slot in to_resume {
+            if self.turn_budget.is_exhausted() {
+                self.to_resume.insert(slot);
+            } else {
+                self.resume_slot(env, slot);
+                self.turn_budget.exhausted_at = self.turn_budget.is_exhausted().then_some(slot);
+            }
+        }
+        self.turn_budget.reset();
+    }
+
+    fn resume_slot(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let slot_index = self.slot_index(slot);
+        let serves = self.may_serve(&env.context, slot_index);
+        if !serves && self.local_slots[slot_index].accepts_requests() {
+            self.to_resume.insert(slot);
+            while let Some(held) = self.local_slots[slot_index].take_overdue(env.context.now.moment)
+            {
+                env.refuse(held.requester, ClusterError::NotServed(slot));
+            }
+            return;
+        }
+        while self.resume_oldest(env, slot_index, serves) {
+            if self.turn_budget.is_exhausted() {
+                return self.to_resume.insert(slot);
+            }
+        }
+        self.local_slots[slot_index].free_idle_transition();
+    }
+
+    /// Executes or redirects the oldest held request of a slot. Returns false if none could
+    /// proceed.
+    fn resume_oldest(&mut self, env: &mut ShardEnv, slot_index: usize, serves: bool) -> bool {
+        if serves && self.must_oldest_wait(env, slot_index) {
+            self.to_resume.insert(self.slot_at(slot_index));
+            return false;
+        }
+        let Some(held) = self.local_slots[slot_index].take_held() else { return false };
+        if held.is_overdue(env.context.now.moment) {
+            env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
+        } else if serves {
+            self.execute(env, slot_index, &held.work(), held.requester);
+        } else {
+            self.redirect(env, slot_index, &held.work(), held.requester);
+        }
+        true
+    }
+
+    /// Whether the oldest held request of a slot must keep waiting, for the disk or a second voter.
+    fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
+        let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
+        let Some(work) = local_slot.first_held().filter(|work| work.head.deadline > now) else {
+            return false;
+        };
+        self.feed.must_wait(&work)
+            || local_slot.needs_second_voter_for(&work)
+                && self.request_second_voter(env, slot_index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use piccolo_resp::value;
+    use piccolo_schema::ids::NodeId;
+    use piccolo_schema::link::Fetch;
+    use piccolo_schema::time::{Moment, Now};
+
+    use super::*;
+    use crate::shard::mesh::work::ReturnAddress;
+    use crate::shard::testing::{LinkResponse, NO_REQUEST, leader, link_responses, serve, work};
+    use crate::shard::{Members, PeerView, task};
+
+    /// The client already got UNKNOWN, so the request must not take effect later.
+    #[test]
+    fn a_request_past_its_deadline_is_not_executed() {
+        let now = Now { moment: Moment(1_000_000), ..Now::default() };
+        let mut shard = leader(now);
+        let mut keys_after = |until: Moment| {
+            let body = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
+            let mut set = work(b"k", RequestKind::Command, body);
+            set.head.deadline = until;
+            serve(&mut shard, NO_REQUEST, &set);
+            shard.env.context.counters.tally.led()
+        };
+        assert_eq!(keys_after(now.moment), 0);
+        assert_eq!(keys_after(now.moment + Duration::from_millis(1)), 1);
+    }
+
+    /// The old member could not decode the change, and would lose everything else in it too.
+    #[test]
+    fn an_old_member_cannot_have_a_key_copied_to_another_database() {
+        let mut shard = leader(Now::default());
+        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
+        shard.env.context.members = Members { peers, ..Members::default() }.into();
+        let transaction = [&[&b"SET"[..], b"k", b"v"][..], &[b"COPY", b"k", b"k", b"DB", b"2"]];
+        let body = transaction.map(task::command).concat();
+        serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Unit, &body));
+        assert_eq!(shard.env.context.counters.tally.led(), 1);
+    }
+
+    /// An oversized frame would close the link, and fail the other requests on it.
+    #[test]
+    fn a_reply_longer_than_a_frame_is_an_error_and_the_link_stays() {
+        let now = Now { moment: Moment(1_000_000), ..Now::default() };
+        let mut shard = leader(now);
+        let set = task::command(&[b"SET", b"k", &vec![b'x'; 40 << 20]]);
+        serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Command, &set));
+        let connection_id = shard.accept_link();
+        let twice = [task::command(&[b"GET", b"k"]), task::command(&[b"GET", b"k"])].concat();
+        let requests = [
+            (RequestKind::Command, task::command(&[b"MGET", b"k", b"k"])),
+            (RequestKind::Unit, twice),
+        ];
+        for (id, (kind, body)) in requests.iter().enumerate() {
+            serve(
+                &mut shard,
+                ReturnAddress::Link(connection_id, id as u64),
+                &work(b"k", *kind, body),
+            );
+        }
+        let mut responses = link_responses(&mut shard, connection_id);
+        shard.env.peers.on_fetch(connection_id, Fetch { id: 1, wanted: true });
+        responses.extend(link_responses(&mut shard, connection_id));
+        let [
+            LinkResponse::Reply(0, many),
+            LinkResponse::Offer(1, _),
+            LinkResponse::Reply(1, transaction),
+        ] = &responses[..]
+        else {
+            panic!("{} things said", responses.len())
+        };
+        assert!(many.starts_with(b"-ERR the reply of 83886"), "{}", many.escape_ascii());
+        let items: Vec<&[u8]> = value::array_items(transaction).unwrap().collect();
+        assert_eq!((items.len(), items[0][0], items[1][0]), (2, b'$', b'-'));
+    }
+}

@@ -1,0 +1,38 @@
+//! The bound on a shard's [records of watched keys](piccolo_store::watches). A leader does not learn
+//! of UNWATCH or of a closed connection, so it drops the records that were not used recently.
+
+use super::Slots;
+
+/// A shard counts its records after this many keys were watched, and ages them if it has more than
+/// this many. It holds at most three times as many: about 5 MB.
+pub(crate) const WATCHES_PER_GENERATION: usize = 1 << 15;
+
+impl Slots {
+    /// Accounts for the keys that were just watched in the slot at `slot_index`.
+    #[inline(never)]
+    pub(super) fn limit_watches(&mut self, slot_index: usize) {
+        let Some(watches) = self.local_slots[slot_index].table.watches_mut() else { return };
+        self.watches_renewed += watches.take_renewed();
+        if self.watches_renewed < WATCHES_PER_GENERATION {
+            return;
+        }
+        self.watches_renewed = 0;
+        if self.watch_records() > WATCHES_PER_GENERATION {
+            for local_slot in &mut self.local_slots {
+                if let Some(watches) = local_slot.table.watches_mut() {
+                    watches.age();
+                }
+                local_slot.table.watches_mut().take_if(|watches| watches.len() == 0);
+            }
+        }
+    }
+
+    /// Number of records in all slots.
+    pub(crate) fn watch_records(&self) -> usize {
+        self.local_slots
+            .iter()
+            .filter_map(|local_slot| local_slot.table.watches.as_ref())
+            .map(|it| it.len())
+            .sum()
+    }
+}

@@ -1,0 +1,166 @@
+//! Tasks: scatter-gather state machines that build one reply from the answers of several slots.
+//!
+//! A task never blocks. The caller polls it for requests ([`Task::poll`]), passes it each answer
+//! ([`Task::on_answer`]), and takes the reply once it is done.
+
+mod broadcast;
+mod cross_slot;
+mod cursor;
+mod exec;
+mod gather;
+mod key_counts;
+mod keyspace_info;
+mod multi_pop;
+mod script_texts;
+mod slot_query;
+mod slot_request;
+mod split;
+mod sweep;
+mod transaction;
+mod watch;
+
+pub(crate) use broadcast::{Broadcast, ReplyFormat};
+pub(crate) use cross_slot::CrossSlot;
+pub(crate) use cursor::Cursor;
+pub(crate) use exec::{Exec, LocalReply, MultiSlotTask, with_args};
+pub(crate) use key_counts::KeyCounts;
+pub(crate) use keyspace_info::{KEY_COUNT_WAIT, KeyspaceInfo};
+pub(crate) use script_texts::{ScriptTexts, TextOperation};
+pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
+pub(crate) use slot_request::SlotRequest;
+#[cfg(test)]
+pub(crate) use slot_request::command;
+pub(crate) use split::Split;
+pub(crate) use sweep::{Scan, Sweep, SweepKind};
+pub(crate) use transaction::{
+    Queued, TRANSACTION_BYTES_MAX, Transaction, WATCHED_BYTES, WatchList, Watched,
+};
+pub(crate) use watch::Watch;
+
+use piccolo_resp::Reply;
+
+/// A command whose reply is being built from several answers.
+#[derive(Debug)]
+pub(crate) enum Task {
+    Split(Split),
+    CrossSlot(CrossSlot),
+    Sweep(Sweep),
+    KeyspaceInfo(KeyspaceInfo),
+    Exec(Exec),
+    Watch(Watch),
+    Broadcast(Broadcast),
+    SlotQuery(SlotQuery),
+    ScriptTexts(ScriptTexts),
+}
+
+impl Task {
+    /// The requests to send now. Empty while the task waits for answers.
+    pub(crate) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        match self {
+            Self::Split(split) => split.poll(),
+            Self::CrossSlot(cross_slot) => cross_slot.poll(),
+            Self::Sweep(sweep) => sweep.poll(),
+            Self::KeyspaceInfo(info) => info.poll(),
+            Self::Exec(exec) => exec.poll(),
+            Self::Watch(watch) => watch.poll(),
+            Self::Broadcast(_) => Vec::new(),
+            Self::SlotQuery(query) => query.poll(),
+            Self::ScriptTexts(texts) => texts.poll(),
+        }
+    }
+
+    /// Renews the task's work budget for a new turn.
+    pub(crate) fn begin_turn(&mut self) {
+        match self {
+            Self::Split(split) => split.begin_turn(),
+            Self::Exec(exec) => exec.begin_turn(),
+            _ => {}
+        }
+    }
+
+    /// Whether the task has used up this turn's budget and must be polled in the next turn, even if
+    /// no answer arrives. Returns true once per turn.
+    pub(crate) fn needs_next_turn(&mut self) -> bool {
+        match self {
+            Self::Split(split) => split.needs_next_turn(),
+            Self::Exec(exec) => exec.needs_next_turn(),
+            _ => false,
+        }
+    }
+
+    /// Whether the task changes entries.
+    pub(crate) fn writes(&self) -> bool {
+        match self {
+            Self::Split(split) => split.writes(),
+            Self::CrossSlot(cross_slot) => cross_slot.writes(),
+            Self::Sweep(sweep) => sweep.writes(),
+            Self::Exec(exec) => exec.writes(),
+            Self::KeyspaceInfo(_)
+            | Self::Watch(_)
+            | Self::Broadcast(_)
+            | Self::SlotQuery(_)
+            | Self::ScriptTexts(_) => false,
+        }
+    }
+
+    /// The client has disconnected, so the reply is not needed.
+    pub(crate) fn on_client_closed(&mut self) {
+        if let Self::Exec(exec) = self {
+            exec.on_client_closed();
+        }
+    }
+
+    /// Whether the task keeps the answers that it has received.
+    pub(crate) fn keeps_answers(&self) -> bool {
+        !matches!(self, Self::Split(split) if split.is_too_long())
+    }
+
+    /// Handles the answer to one of the task's requests.
+    pub(crate) fn on_answer(&mut self, part: u32, answer: &[u8]) {
+        match self {
+            Self::Split(split) => split.on_answer(part, answer),
+            Self::CrossSlot(cross_slot) => cross_slot.on_answer(part, answer),
+            Self::Sweep(sweep) => sweep.on_answer(part, answer),
+            Self::KeyspaceInfo(info) => info.on_answer(part, answer),
+            Self::Exec(exec) => exec.on_answer(part, answer),
+            Self::Watch(watch) => watch.on_answer(part, answer),
+            Self::Broadcast(broadcast) => broadcast.on_answer(answer),
+            Self::SlotQuery(query) => query.on_answer(answer),
+            Self::ScriptTexts(texts) => texts.on_answer(part, answer),
+        }
+    }
+
+    /// Whether the reply is known.
+    pub(crate) fn is_done(&self) -> bool {
+        match self {
+            Self::Split(split) => split.is_done(),
+            Self::CrossSlot(cross_slot) => cross_slot.is_done(),
+            Self::Sweep(sweep) => sweep.is_done(),
+            Self::KeyspaceInfo(info) => info.is_done(),
+            Self::Exec(exec) => exec.is_done(),
+            Self::Watch(watch) => watch.is_done(),
+            Self::Broadcast(broadcast) => broadcast.is_done(),
+            Self::SlotQuery(query) => query.is_done(),
+            Self::ScriptTexts(texts) => texts.is_done(),
+        }
+    }
+
+    /// Takes the reply. The task must be done.
+    pub(crate) fn take_reply(&mut self, resp3: bool) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let reply = &mut Reply::new(&mut bytes, resp3);
+        match self {
+            // Avoid a copy: this reply may take most of the available memory.
+            Self::Split(split) => return split.take_reply(resp3),
+            Self::CrossSlot(cross_slot) => return cross_slot.take_reply().unwrap_or_default(),
+            Self::Sweep(sweep) => sweep.write(reply),
+            Self::KeyspaceInfo(info) => info.write(reply),
+            Self::Exec(exec) => exec.write(reply),
+            Self::Watch(watch) => watch.write(reply),
+            Self::Broadcast(broadcast) => broadcast.write(reply),
+            Self::SlotQuery(query) => query.write(reply),
+            Self::ScriptTexts(texts) => texts.write(reply),
+        }
+        bytes
+    }
+}

@@ -1,0 +1,86 @@
+//! The SCAN cursor: a scan's position, encoded as a number that clients pass back.
+//!
+//! Some clients store it as a double, which is exact below 2^53. So a short cursor has 14 bits of
+//! slot, 20 bits of hash and a marker. Older nodes write and expect long cursors, with 14 bits of
+//! slot and 48 bits of hash. Long cursors are always accepted, because a scan that starts during a
+//! rolling upgrade may outlast it.
+
+use piccolo_store::WALK_BITS;
+
+/// The lowest bits of a short cursor. A long cursor can match them only in the first 32 slots,
+/// there once in half a million times, and never at the start of a slot.
+const MARK: u64 = 0x5_2d96;
+const MARK_BITS: u32 = 19;
+
+/// Bits of a short cursor: as many as a double holds exactly.
+const SHORT_BITS: u32 = 53;
+
+/// Bits of a long cursor for the position within the slot: the top bits of a hash.
+const LONG_HASH_BITS: u32 = 48;
+
+const _: () = assert!(14 + WALK_BITS + MARK_BITS == SHORT_BITS && MARK >> MARK_BITS == 0);
+
+/// A position in the scan over all slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Cursor {
+    /// `Slot::COUNT` or higher means past the last slot.
+    pub(super) slot: u16,
+    /// Entries with this hash or a higher one are not scanned yet.
+    pub(super) hash: u64,
+}
+
+impl Cursor {
+    /// Decodes a cursor from a client; zero is the start.
+    pub(crate) fn decode(number: u64) -> Self {
+        if number >> SHORT_BITS == 0 && number & ((1 << MARK_BITS) - 1) == MARK {
+            let slot = (number >> (WALK_BITS + MARK_BITS)) as u16;
+            return Self { slot, hash: number >> MARK_BITS << (u64::BITS - WALK_BITS) };
+        }
+        let slot = (number >> LONG_HASH_BITS) as u16;
+        Self { slot, hash: number << (u64::BITS - LONG_HASH_BITS) }
+    }
+
+    /// Encodes the cursor for a client. Set `short` if every node can decode short cursors.
+    pub(super) fn encode(self, short: bool) -> u64 {
+        let slot = u64::from(self.slot);
+        if short {
+            (slot << WALK_BITS | self.hash >> (u64::BITS - WALK_BITS)) << MARK_BITS | MARK
+        } else {
+            slot << LONG_HASH_BITS | self.hash >> (u64::BITS - LONG_HASH_BITS)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_double_holds_a_short_cursor(slot in 0..1_u16 << 14, hash: u64) {
+            let written = Cursor { slot, hash }.encode(true);
+            prop_assert_eq!(written as f64 as u64, written);
+            prop_assert!(written < 1 << 53);
+            let hash = hash >> 44 << 44;
+            prop_assert_eq!(Cursor::decode(written), Cursor { slot, hash });
+        }
+
+        /// Released versions write and read long cursors.
+        #[test]
+        fn a_long_cursor_keeps_its_encoding(slot in 32..1_u16 << 14, hash: u64) {
+            let written = u64::from(slot) << 48 | hash >> 16;
+            let read = Cursor { slot, hash: hash >> 16 << 16 };
+            prop_assert_eq!(Cursor::decode(written), read);
+            prop_assert_eq!(read.encode(false), written);
+        }
+    }
+
+    #[test]
+    fn a_long_cursor_at_the_start_of_a_slot_is_never_read_as_a_short_one() {
+        for slot in 0..1 << 14 {
+            assert_eq!(Cursor::decode(u64::from(slot) << 48), Cursor { slot, hash: 0 });
+        }
+    }
+}

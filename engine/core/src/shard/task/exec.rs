@@ -1,0 +1,431 @@
+//! EXEC: runs the commands that MULTI queued.
+//!
+//! The commands on one slot are sent as one request and executed atomically, as one change. A
+//! transaction on several slots is atomic per slot, and its observable order is that of the queue.
+//! A command that spans several slots is a separate step.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use piccolo_command::combine::gathering::CrossSlotStrategy;
+use piccolo_command::run::execabort_reason;
+use piccolo_command::{Place, ReplyErrorKind};
+use piccolo_resp::{Args, Reply, Span, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::link::RequestKind;
+
+use super::cross_slot::CrossSlot;
+use super::keyspace_info::KeyspaceInfo;
+use super::slot_request::{SlotRequest, command, is_error, is_refusal};
+use super::split::Split;
+use super::sweep::Sweep;
+use super::transaction::{Queued, Watched};
+use super::watch::version_requests;
+
+const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
+    slots. Read the keys before you retry.";
+
+/// A reply that the connection's own shard has made already, with its place in the queue.
+pub(crate) type LocalReply = (usize, Vec<u8>);
+
+#[derive(Debug)]
+enum Step {
+    /// Check that the watched keys still have their versions.
+    Check,
+    /// Run one transaction per slot, with the commands at these queue positions.
+    PerSlot(BTreeMap<Slot, Vec<usize>>),
+    /// Run one command that spans several slots.
+    MultiSlot(usize, Box<MultiSlotTask>),
+}
+
+/// A queued command that spans several slots.
+#[derive(Debug)]
+pub(crate) enum MultiSlotTask {
+    Split(Split),
+    CrossSlot(CrossSlot),
+    Sweep(Sweep),
+    KeyspaceInfo(KeyspaceInfo),
+}
+
+impl MultiSlotTask {
+    /// The task for a command with keys. If it is split per slot, its reply is limited to
+    /// `bytes_max`.
+    pub(crate) fn from_keys(queued: &Queued, bytes_max: usize) -> Option<Self> {
+        let Queued { command, database, .. } = *queued;
+        with_args(queued, |args| {
+            Some(if let Place::Split(_, merge) = command.place {
+                let lender = Lender::default();
+                Self::Split(Split::new(command, merge, database, args, &lender, bytes_max))
+            } else {
+                Self::CrossSlot(CrossSlot::new(
+                    command,
+                    CrossSlotStrategy::of(command)?,
+                    database,
+                    args,
+                ))
+            })
+        })
+    }
+
+    fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        match self {
+            Self::Split(split) => split.poll(),
+            Self::CrossSlot(cross_slot) => cross_slot.poll(),
+            Self::Sweep(sweep) => sweep.poll(),
+            Self::KeyspaceInfo(info) => info.poll(),
+        }
+    }
+
+    fn on_answer(&mut self, part: u32, answer: &[u8]) {
+        match self {
+            Self::Split(split) => split.on_answer(part, answer),
+            Self::CrossSlot(cross_slot) => cross_slot.on_answer(part, answer),
+            Self::Sweep(sweep) => sweep.on_answer(part, answer),
+            Self::KeyspaceInfo(info) => info.on_answer(part, answer),
+        }
+    }
+
+    /// Takes the reply, if the command is done.
+    fn take_reply(&mut self, resp3: bool) -> Option<Vec<u8>> {
+        match self {
+            Self::Split(split) => split.is_done().then(|| split.take_reply(resp3)),
+            Self::CrossSlot(cross_slot) => cross_slot.take_reply(),
+            Self::KeyspaceInfo(info) => info.is_done().then(|| {
+                let mut bytes = Vec::new();
+                info.write(&mut Reply::new(&mut bytes, resp3));
+                bytes
+            }),
+            Self::Sweep(sweep) => sweep.is_done().then(|| {
+                let mut bytes = Vec::new();
+                sweep.write(&mut Reply::new(&mut bytes, resp3));
+                bytes
+            }),
+        }
+    }
+}
+
+/// A running transaction.
+#[derive(Debug)]
+pub(crate) struct Exec {
+    queue: Vec<Queued>,
+    watched: Vec<Watched>,
+    /// The slot of all commands and watched keys, if they share one. The watched keys are then
+    /// checked there, atomically with the commands.
+    only_slot: Option<Slot>,
+    steps: VecDeque<Step>,
+    running: Option<Step>,
+    outstanding: usize,
+    replies: Vec<Vec<u8>>,
+    /// Number of per-slot transactions and multi-slot commands. Each succeeds or fails separately.
+    parts: usize,
+    aborted: bool,
+    /// Some slot has executed a write of the transaction, or may have.
+    may_have_written: bool,
+    /// Its client is gone: no reply is kept.
+    is_client_gone: bool,
+    error: Option<Vec<u8>>,
+    resp3: bool,
+    /// The database that a queued SELECT switches to if the transaction executes.
+    pub(crate) selects: Option<Database>,
+}
+
+impl Exec {
+    /// `multi_slot_task` builds the task for a queued command that spans several slots.
+    pub(crate) fn new(
+        queue: Vec<Queued>,
+        watched: Vec<Watched>,
+        local: Vec<LocalReply>,
+        resp3: bool,
+        mut multi_slot_task: impl FnMut(&Queued) -> Option<MultiSlotTask>,
+    ) -> Self {
+        let mut replies = vec![Vec::new(); queue.len()];
+        let (mut steps, mut info_steps) = (VecDeque::new(), Vec::new());
+        let mut per_slot: BTreeMap<Slot, Vec<usize>> = BTreeMap::new();
+        for (position, reply) in local {
+            replies[position] = reply;
+        }
+        for (position, queued) in queue.iter().enumerate() {
+            if !replies[position].is_empty() {
+                continue;
+            }
+            if let Some(slot) = queued.slot {
+                per_slot.entry(slot).or_default().push(position);
+            } else if let Some(task) = multi_slot_task(queued) {
+                if matches!(task, MultiSlotTask::KeyspaceInfo(_)) {
+                    info_steps.push(Step::MultiSlot(position, Box::new(task)));
+                    continue;
+                }
+                if !per_slot.is_empty() {
+                    steps.push_back(Step::PerSlot(std::mem::take(&mut per_slot)));
+                }
+                steps.push_back(Step::MultiSlot(position, Box::new(task)));
+            }
+        }
+        if !per_slot.is_empty() {
+            steps.push_back(Step::PerSlot(per_slot));
+        }
+        let parts = steps
+            .iter()
+            .map(|step| if let Step::PerSlot(per_slot) = step { per_slot.len() } else { 1 });
+        let parts = parts.sum();
+        let only_slot = single_slot(&steps, &watched);
+        if only_slot.is_none() && !watched.is_empty() {
+            steps.push_front(Step::Check);
+        }
+        // INFO counts keys last: at its queue position it would split an atomic transaction.
+        steps.extend(info_steps);
+        Self {
+            queue,
+            watched,
+            only_slot,
+            steps,
+            running: None,
+            outstanding: 0,
+            replies,
+            parts,
+            aborted: false,
+            may_have_written: false,
+            is_client_gone: false,
+            error: None,
+            resp3,
+            selects: None,
+        }
+    }
+
+    /// The client's new database, if the transaction has executed a SELECT.
+    pub(crate) fn selected(&self) -> Option<Database> {
+        self.selects.filter(|_| !self.aborted && self.error.is_none())
+    }
+
+    pub(super) fn writes(&self) -> bool {
+        self.queue.iter().any(|queued| queued.command.is_write())
+    }
+
+    /// The client has disconnected: drops the replies and skips multi-slot reads.
+    pub(super) fn on_client_closed(&mut self) {
+        self.is_client_gone = true;
+        self.replies.fill(Vec::new());
+        self.steps.retain(
+            |step| !matches!(step, Step::MultiSlot(at, _) if !self.queue[*at].command.is_write()),
+        );
+        if let Some(split) = self.running_split() {
+            split.keep_no_values();
+        }
+    }
+
+    /// Renews the work budget for a new turn.
+    pub(super) fn begin_turn(&mut self) {
+        if let Some(split) = self.running_split() {
+            split.begin_turn();
+        }
+    }
+
+    /// Whether the task must be polled in the next turn even if no answer arrives.
+    pub(super) fn needs_next_turn(&mut self) -> bool {
+        self.running_split().is_some_and(Split::needs_next_turn)
+    }
+
+    fn running_split(&mut self) -> Option<&mut Split> {
+        let Some(Step::MultiSlot(_, task)) = &mut self.running else { return None };
+        if let MultiSlotTask::Split(split) = &mut **task { Some(split) } else { None }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        let over = self.aborted || self.error.is_some() || self.steps.is_empty();
+        over && self.running.is_none()
+    }
+
+    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        loop {
+            if let Some(Step::MultiSlot(position, task)) = &mut self.running {
+                let requests = task.poll();
+                let Some(reply) = task.take_reply(self.resp3) else { return requests };
+                self.may_have_written |= self.queue[*position].command.is_write();
+                self.replies[*position] = reply;
+                self.running = None;
+            }
+            if self.running.is_some() || self.is_done() {
+                return Vec::new();
+            }
+            let Some(step) = self.steps.pop_front() else { return Vec::new() };
+            let requests = match &step {
+                Step::Check => self.version_requests(),
+                Step::PerSlot(per_slot) => self.per_slot(per_slot),
+                Step::MultiSlot(..) => Vec::new(),
+            };
+            let is_multi_slot = matches!(step, Step::MultiSlot(..));
+            self.outstanding = requests.len();
+            self.running = Some(step);
+            if !is_multi_slot {
+                return requests;
+            }
+        }
+    }
+
+    fn version_requests(&self) -> Vec<SlotRequest<'static>> {
+        version_requests(&self.watched)
+    }
+
+    fn per_slot(&self, per_slot: &BTreeMap<Slot, Vec<usize>>) -> Vec<SlotRequest<'static>> {
+        (0..)
+            .zip(per_slot)
+            .map(|(part, (slot, positions))| self.transaction_request(part, *slot, positions))
+            .collect()
+    }
+
+    fn transaction_request(
+        &self,
+        part: u32,
+        slot: Slot,
+        positions: &[usize],
+    ) -> SlotRequest<'static> {
+        let watched = if self.only_slot == Some(slot) { &self.watched[..] } else { &[] };
+        let queued = || positions.iter().map(|position| &self.queue[*position]);
+        // The highest database decides the memory check, and whether every member can read the
+        // request.
+        let all =
+            queued().map(|queued| queued.database).chain(watched.iter().map(|key| key.database));
+        let database = all.max().unwrap_or_default();
+        let (mut body, mut current) = (Vec::new(), database);
+        let mut add = |database: Database, bytes: &[u8]| {
+            if std::mem::replace(&mut current, database) != database {
+                body.extend(command(&[b"IN", database.to_string().as_bytes()]));
+            }
+            body.extend_from_slice(bytes);
+        };
+        for Watched { key, database, version } in watched {
+            add(*database, &command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
+        }
+        queued().for_each(|queued| add(queued.database, &queued.body));
+        let write = queued().any(|queued| queued.command.is_write());
+        SlotRequest { part, slot, database, kind: RequestKind::Unit, write, body: body.into() }
+    }
+
+    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
+        match &mut self.running {
+            Some(Step::MultiSlot(_, task)) => return task.on_answer(part, answer),
+            // A nil reply would make the client retry, and hide the outage.
+            Some(Step::Check) if is_error(answer) => {
+                self.error.get_or_insert_with(|| answer.to_vec());
+            }
+            Some(Step::Check) => {
+                let version = self.watched[part as usize].version.packed();
+                let same = value::integer(answer).is_some_and(|now| now as u64 == version);
+                self.aborted |= !same;
+            }
+            Some(Step::PerSlot(per_slot)) => {
+                let Some(positions) = per_slot.values().nth(part as usize) else { return };
+                let writes = positions.iter().any(|at| self.queue[*at].command.is_write());
+                if let Some(error) = execabort_reason(answer).filter(|_| self.parts > 1) {
+                    // Other slots may have executed their commands, so only this slot's commands
+                    // fail.
+                    for position in positions {
+                        self.replies[*position].clone_from(&error);
+                    }
+                } else if self.parts > 1 && ReplyErrorKind::of(answer) == Some(ReplyErrorKind::Disk)
+                {
+                    for position in positions {
+                        self.replies[*position] = answer.to_vec();
+                    }
+                } else if is_error(answer) {
+                    self.may_have_written |= writes && self.parts > 1 && !is_refusal(answer);
+                    self.error.get_or_insert_with(|| answer.to_vec());
+                } else if let Some(items) = value::array_items(answer) {
+                    self.may_have_written |= writes;
+                    for (position, item) in
+                        positions.iter().zip(items).filter(|_| !self.is_client_gone)
+                    {
+                        self.replies[*position] = item.to_vec();
+                    }
+                } else {
+                    self.aborted = true;
+                }
+            }
+            None => return,
+        }
+        self.outstanding -= 1;
+        if self.outstanding == 0 {
+            self.running = None;
+        }
+    }
+
+    pub(super) fn write(&self, reply: &mut Reply<'_>) {
+        if self.aborted {
+            return reply.null_array();
+        }
+        if let Some(error) = &self.error {
+            // Any other error lets the client repeat what some slots have executed.
+            let is_partial =
+                self.may_have_written && ReplyErrorKind::of(error) != Some(ReplyErrorKind::Unknown);
+            return if is_partial { reply.error(PARTLY_EXECUTED) } else { reply.raw(error) };
+        }
+        reply.array(self.replies.len());
+        self.replies.iter().for_each(|one| reply.raw(one));
+    }
+}
+
+/// The slot of all commands and watched keys, if they share one.
+fn single_slot(steps: &VecDeque<Step>, watched: &[Watched]) -> Option<Slot> {
+    let (Some(Step::PerSlot(per_slot)), 1) = (steps.front(), steps.len()) else { return None };
+    let (&slot, 1) = (per_slot.keys().next()?, per_slot.len()) else { return None };
+    watched.iter().all(|watched| watched.slot() == slot).then_some(slot)
+}
+
+/// Parses a queued command, which was complete when it was queued, and passes on its arguments.
+pub(crate) fn with_args<R>(queued: &Queued, use_args: impl FnOnce(&Args<'_>) -> R) -> R {
+    let mut spans: Vec<Span> = Vec::new();
+    let parsed = piccolo_resp::parse::Parser::new(piccolo_resp::parse::Limits::default()).next(
+        &queued.body,
+        0,
+        &mut spans,
+    );
+    assert!(parsed.is_ok() && !spans.is_empty(), "a queued command is complete");
+    use_args(&Args::new(&queued.body, &spans))
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_command::resolve;
+    use piccolo_resp::parse::{Limits, Parser};
+    use piccolo_schema::ids::Version;
+    use piccolo_schema::key_slot::slot_of;
+
+    use super::*;
+
+    const UNAVAILABLE: &str = "-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
+
+    fn incr(key: &[u8]) -> Queued {
+        let (body, mut spans) = (command(&[b"INCR", key]), Vec::new());
+        Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
+        let command = resolve(&Args::new(&body, &spans)).unwrap();
+        let (slot, database) = (Some(slot_of(key)), Database::FIRST);
+        Queued { command, slot, body, database, reply: Vec::new() }
+    }
+
+    /// The reply to EXEC, if its first requests get these answers.
+    fn reply(watched: Vec<Watched>, answers: &[&str]) -> String {
+        let mut exec = Exec::new(vec![incr(b"a"), incr(b"b")], watched, vec![], false, |_| None);
+        assert_eq!(exec.poll().len(), answers.len());
+        (0..).zip(answers).for_each(|(part, answer)| exec.on_answer(part, answer.as_bytes()));
+        assert!(exec.is_done());
+        let mut reply = Vec::new();
+        exec.write(&mut Reply::new(&mut reply, false));
+        String::from_utf8(reply).unwrap()
+    }
+
+    #[test]
+    fn a_watched_key_that_cannot_be_checked_fails_exec_with_the_error() {
+        let key = Watched { key: b"k".into(), database: Database::FIRST, version: Version::ZERO };
+        assert_eq!(reply(vec![key], &[UNAVAILABLE]), UNAVAILABLE);
+    }
+
+    #[test]
+    fn a_transaction_that_only_some_slots_have_executed_has_an_unknown_outcome() {
+        assert!(reply(vec![], &[UNAVAILABLE, "*1\r\n:1\r\n"]).starts_with("-UNKNOWN "));
+        for lost in ["-UNKNOWN no answer\r\n", "-ERR the reply of 99 bytes is too long\r\n"] {
+            assert!(reply(vec![], &[UNAVAILABLE, lost]).starts_with("-UNKNOWN "), "{lost}");
+        }
+        assert_eq!(reply(vec![], &[UNAVAILABLE, UNAVAILABLE]), UNAVAILABLE);
+    }
+}

@@ -1,0 +1,214 @@
+//! A command that combines collections from several slots, such as SUNIONSTORE. Its sources are
+//! fetched and sent with the command to one slot, its *home*. [`gathering`] has the slots' side.
+//!
+//! Each slot is read once, atomically, and one change replaces the destination. If the destination
+//! is also a source, its slot is the home, so concurrent writes to it are not lost. Otherwise the
+//! home is the slot with the largest sources, unless the sources of all other slots are small.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use piccolo_command::Command;
+use piccolo_command::combine::gathering;
+use piccolo_command::combine::packed::TransferSize;
+use piccolo_resp::{OwnedArgs, Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::RequestKind;
+
+use super::slot_request::{SlotRequest, command};
+
+/// Maximum slots queried at once. Each may send up to the whole remaining size budget.
+const IN_FLIGHT_MAX: usize = 4;
+
+/// Sources up to this size are fetched right away, without comparing the sizes of the slots.
+const SMALL_LOAD: TransferSize = TransferSize { elements: 512, bytes: 32 << 10 };
+
+/// A running command that gathers its sources.
+#[derive(Debug)]
+pub(crate) struct Gather {
+    args: OwnedArgs,
+    database: Database,
+    /// The destination key's slot and argument index.
+    destination: Option<(Slot, usize)>,
+    /// Each slot with the argument indices of its source keys. Indexed by part number.
+    parts: Vec<(Slot, Vec<usize>)>,
+    home: usize,
+    /// The parts whose sources are not small, as (size, part number).
+    large_parts: BTreeSet<(i64, usize)>,
+    unsent_parts: Vec<usize>,
+    /// Number of outstanding answers.
+    outstanding: usize,
+    budget: TransferSize,
+    /// The fetched keys and their serialized collections in RESP; the next field counts these
+    /// arguments.
+    sources_resp: Vec<u8>,
+    source_arg_count: usize,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// Small sources are fetched; other slots return only the size of theirs.
+    Sizing,
+    Fetching,
+    /// The home executes the command.
+    Executing,
+    /// The result is stored at the destination. Holds that request until it is sent.
+    Storing(Option<SlotRequest<'static>>),
+    Replied(Vec<u8>),
+}
+
+impl Gather {
+    pub(super) fn new(
+        command: &Command,
+        database: Database,
+        kept: OwnedArgs,
+        budget: TransferSize,
+    ) -> Self {
+        let args = kept.args();
+        let written = gathering::destination(command, &args);
+        let (mut sources, mut slots) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+        for index in command.keys(&args) {
+            if Some(index) != written && sources.insert(args.get(index)) {
+                slots.entry(database.home(args.get(index))).or_default().push(index);
+            }
+        }
+        let destination = written.map(|index| (database.home(args.get(index)), index));
+        let home = destination.and_then(|(own, _)| slots.keys().position(|slot| *slot == own));
+        let home = home.unwrap_or(0);
+        let is_home_fixed = written.is_some_and(|index| sources.contains(args.get(index)));
+        Self {
+            large_parts: BTreeSet::new(),
+            unsent_parts: (0..slots.len()).filter(|part| *part != home).collect(),
+            parts: slots.into_iter().collect(),
+            args: kept,
+            database,
+            destination,
+            home,
+            outstanding: 0,
+            budget,
+            sources_resp: Vec::new(),
+            source_arg_count: 0,
+            stage: if is_home_fixed { Stage::Fetching } else { Stage::Sizing },
+        }
+    }
+
+    pub(super) fn writes(&self) -> bool {
+        self.destination.is_some()
+    }
+
+    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        let is_answered = self.unsent_parts.is_empty() && self.outstanding == 0;
+        let requests = match &mut self.stage {
+            Stage::Sizing if is_answered => {
+                self.choose_home();
+                return self.poll();
+            }
+            Stage::Fetching if is_answered => {
+                self.stage = Stage::Executing;
+                vec![self.home_request()]
+            }
+            Stage::Sizing | Stage::Fetching => {
+                let later =
+                    self.unsent_parts.len().saturating_sub(IN_FLIGHT_MAX - self.outstanding);
+                self.unsent_parts
+                    .split_off(later)
+                    .into_iter()
+                    .map(|part| self.fetch(part))
+                    .collect()
+            }
+            Stage::Storing(request) => request.take().into_iter().collect(),
+            Stage::Executing | Stage::Replied(_) => Vec::new(),
+        };
+        self.outstanding += requests.len();
+        requests
+    }
+
+    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
+        self.outstanding -= 1;
+        match (&self.stage, self.destination.zip(value::bulk(answer))) {
+            (Stage::Sizing | Stage::Fetching, _) => self.on_sources(part as usize, answer),
+            (Stage::Executing, Some(((slot, index), parcel))) => {
+                let body = command(&[b"GATHER.PUT", self.args.args().get(index), parcel]);
+                self.stage =
+                    Stage::Storing(Some(SlotRequest { write: true, ..self.request(slot, body) }));
+            }
+            (Stage::Executing | Stage::Storing(_), _) => {
+                self.stage = Stage::Replied(answer.to_vec());
+            }
+            (Stage::Replied(_), _) => {}
+        }
+    }
+
+    /// Takes the reply once no answer is outstanding. In a transaction, a late answer would
+    /// otherwise go to the next command.
+    pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
+        let (Stage::Replied(reply), 0) = (&mut self.stage, self.outstanding) else { return None };
+        Some(std::mem::take(reply))
+    }
+
+    fn fetch(&self, part: usize) -> SlotRequest<'static> {
+        let ((slot, keys), args) = (&self.parts[part], self.args.args());
+        let budget = if matches!(self.stage, Stage::Sizing) { SMALL_LOAD } else { self.budget };
+        let [elements, bytes] = [budget.elements, budget.bytes].map(|it| it.to_string());
+        let mut words = vec![&b"GATHER.GET"[..], elements.as_bytes(), bytes.as_bytes()];
+        words.extend(keys.iter().map(|index| args.get(*index)));
+        SlotRequest { part: part as u32, ..self.request(*slot, command(&words)) }
+    }
+
+    fn on_sources(&mut self, part: usize, answer: &[u8]) {
+        let Some(mut words) = value::array_items(answer) else {
+            return self.on_size_or_error(part, answer);
+        };
+        let elements = words.next().and_then(value::integer).unwrap_or(0) as usize;
+        let Some(budget) = self.budget.checked_sub(TransferSize { elements, bytes: answer.len() })
+        else {
+            self.stage = Stage::Replied(TransferSize::too_large_reply());
+            return;
+        };
+        self.budget = budget;
+        for word in words {
+            self.sources_resp.extend_from_slice(word);
+            self.source_arg_count += 1;
+        }
+    }
+
+    /// Handles an answer that is a size or an error instead of the sources.
+    fn on_size_or_error(&mut self, part: usize, answer: &[u8]) {
+        match (value::integer(answer), &self.stage) {
+            (Some(size), Stage::Sizing) => {
+                if self.large_parts.is_empty() {
+                    // Query the current home too: its sources may be smaller.
+                    self.unsent_parts.push(self.home);
+                }
+                self.large_parts.insert((size, part));
+            }
+            (Some(_), _) => self.stage = Stage::Replied(TransferSize::too_large_reply()),
+            (None, _) => self.stage = Stage::Replied(answer.to_vec()),
+        }
+    }
+
+    fn choose_home(&mut self) {
+        self.home = self.large_parts.pop_last().map_or(self.home, |(_, part)| part);
+        self.unsent_parts.extend(self.large_parts.iter().map(|(_, part)| part));
+        self.stage = Stage::Fetching;
+    }
+
+    fn home_request(&mut self) -> SlotRequest<'static> {
+        let (home, args) = (self.parts[self.home].0, self.args.args());
+        let write = self.destination.is_some_and(|(slot, _)| slot == home);
+        let mut body = Vec::new();
+        let mut words = Reply::new(&mut body, false);
+        words.array(2 + self.source_arg_count + args.len());
+        words.bulk(if write { b"GATHER.STORE" } else { b"GATHER.READ" });
+        words.bulk((self.source_arg_count / 2).to_string().as_bytes());
+        words.raw(&std::mem::take(&mut self.sources_resp));
+        args.iter().for_each(|word| words.bulk(word));
+        SlotRequest { write, ..self.request(home, body) }
+    }
+
+    fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
+        let (database, kind) = (self.database, RequestKind::Sweep);
+        SlotRequest { part: 0, slot, database, kind, write: false, body: body.into() }
+    }
+}

@@ -1,0 +1,106 @@
+//! Stores and looks up script texts. They are keys in a database of their own, so they are
+//! replicated, migrated and written to the WAL like other keys.
+
+use std::sync::Arc;
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::script::cache::ScriptSha;
+use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::link::RequestKind;
+
+use super::slot_request::{SlotRequest, command};
+
+/// An operation on script texts.
+#[derive(Debug)]
+pub(crate) enum TextOperation {
+    /// SCRIPT LOAD
+    Load(ScriptSha, Arc<[u8]>),
+    /// SCRIPT EXISTS: whether each script is known, and the name to look up if that is undecided.
+    Exists(Vec<(bool, Option<ScriptSha>)>),
+    /// Fetches a text for a waiting EVALSHA. There is no reply.
+    Fetch(ScriptSha, Option<Arc<[u8]>>),
+}
+
+impl TextOperation {
+    /// Writes the reply from the results so far.
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        match self {
+            Self::Load(name, _) => reply.bulk(&name.0),
+            Self::Exists(all) => {
+                reply.array(all.len());
+                for (is_known, _) in all {
+                    reply.integer((*is_known).into());
+                }
+            }
+            Self::Fetch(..) => {}
+        }
+    }
+
+    fn requests(&self) -> Vec<SlotRequest<'static>> {
+        let request = |part, words: &[&[u8]]| {
+            let (database, write) = (Database::SCRIPTS, matches!(self, Self::Load(..)));
+            let (slot, body) = (database.home(words[1]), command(words).into());
+            SlotRequest { part, slot, database, kind: RequestKind::Command, write, body }
+        };
+        match self {
+            Self::Load(name, text) => vec![request(0, &[b"SETNX", &name.0, text])],
+            Self::Fetch(name, _) => vec![request(0, &[b"GET", &name.0])],
+            Self::Exists(all) => (0..)
+                .zip(all)
+                .filter_map(|(part, (_, name))| Some(request(part, &[b"EXISTS", &(*name)?.0])))
+                .collect(),
+        }
+    }
+}
+
+/// A running operation on script texts.
+#[derive(Debug)]
+pub(crate) struct ScriptTexts {
+    pub(crate) operation: TextOperation,
+    /// Number of outstanding answers; `None` before the requests are sent.
+    outstanding: Option<usize>,
+    is_retried: bool,
+    error: Option<Vec<u8>>,
+}
+
+impl ScriptTexts {
+    pub(crate) fn new(operation: TextOperation) -> Self {
+        Self { operation, outstanding: None, is_retried: false, error: None }
+    }
+
+    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        let requests =
+            if self.outstanding.is_none() { self.operation.requests() } else { Vec::new() };
+        self.outstanding.get_or_insert(requests.len());
+        requests
+    }
+
+    /// A text whose lookup fails counts as unknown: clients then send it again.
+    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
+        self.outstanding = self.outstanding.map(|outstanding| outstanding - 1);
+        match (&mut self.operation, ReplyErrorKind::of(answer)) {
+            (TextOperation::Exists(all), _) => {
+                all[part as usize].0 = value::integer(answer) == Some(1);
+            }
+            (TextOperation::Fetch(_, text), _) => *text = value::bulk(answer).map(Arc::from),
+            // This node has cached the script, and a full store must not prevent a lock's release.
+            (_, None | Some(ReplyErrorKind::OutOfMemory | ReplyErrorKind::Disk)) => {}
+            (_, Some(ReplyErrorKind::Unknown)) if !self.is_retried => {
+                (self.outstanding, self.is_retried) = (None, true);
+            }
+            _ => self.error = Some(answer.to_vec()),
+        }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.outstanding == Some(0)
+    }
+
+    pub(super) fn write(&self, reply: &mut Reply<'_>) {
+        match &self.error {
+            Some(error) => reply.raw(error),
+            None => self.operation.write(reply),
+        }
+    }
+}

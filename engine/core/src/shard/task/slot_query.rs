@@ -1,0 +1,135 @@
+//! A query about all keys of one slot: CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT, and KEYS in a
+//! single-slot database.
+
+use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::RequestKind;
+
+use super::slot_request::{SlotRequest, command, is_error};
+
+/// What to query.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SlotQueryKind {
+    /// The number of keys.
+    Count,
+    /// The names of at most this many keys.
+    Keys(usize),
+}
+
+/// A running query to one slot.
+#[derive(Debug)]
+pub(crate) struct SlotQuery {
+    query: SlotQueryKind,
+    slot: Slot,
+    database: Database,
+    /// The glob pattern that the keys must match.
+    pattern: Vec<u8>,
+    next_request: Option<SlotRequest<'static>>,
+    is_done: bool,
+    /// The answer if it is a count or an error.
+    answer: Vec<u8>,
+    keys: Vec<u8>,
+    keys_count: usize,
+}
+
+impl SlotQuery {
+    /// `is_led_here`: this node leads the slot. Otherwise the result is empty.
+    pub(crate) fn new(
+        slot: Slot,
+        database: Database,
+        query: SlotQueryKind,
+        pattern: &[u8],
+        is_led_here: bool,
+    ) -> Self {
+        let (pattern, answer, keys) = (pattern.to_vec(), Vec::new(), Vec::new());
+        let is_done = !is_led_here || query == SlotQueryKind::Keys(0);
+        let mut task = Self {
+            query,
+            slot,
+            database,
+            pattern,
+            next_request: None,
+            is_done,
+            answer,
+            keys,
+            keys_count: 0,
+        };
+        if !is_done {
+            task.request_from(b"0");
+        }
+        task
+    }
+
+    /// Requests the count, or the next page of keys from `hash` on, so that each step is bounded.
+    fn request_from(&mut self, hash: &[u8]) {
+        let body = match self.query {
+            SlotQueryKind::Count => command(&[b"SLOT.COUNT"]),
+            SlotQueryKind::Keys(count) => {
+                let missing = count - self.keys_count;
+                command(&[
+                    b"SLOT.SCAN",
+                    hash,
+                    missing.to_string().as_bytes(),
+                    b"MATCH",
+                    &self.pattern,
+                ])
+            }
+        };
+        let (slot, kind) = (self.slot, RequestKind::Sweep);
+        self.next_request = Some(SlotRequest {
+            part: 0,
+            slot,
+            database: self.database,
+            kind,
+            write: false,
+            body: body.into(),
+        });
+    }
+
+    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        self.next_request.take().into_iter().collect()
+    }
+
+    pub(super) fn on_answer(&mut self, answer: &[u8]) {
+        self.is_done = true;
+        let SlotQueryKind::Keys(count) = self.query else {
+            self.answer = answer.to_vec();
+            return;
+        };
+        if is_error(answer) {
+            self.answer = answer.to_vec();
+            return;
+        }
+        let mut parts = value::array_items(answer).into_iter().flatten();
+        let next = parts.next().and_then(value::bulk);
+        let keys = parts.next().and_then(value::array_items).into_iter().flatten();
+        for key in keys.take(count - self.keys_count) {
+            self.keys.extend_from_slice(key);
+            self.keys_count += 1;
+        }
+        if let Some(hash) = next
+            && self.keys_count < count
+        {
+            self.is_done = false;
+            self.request_from(hash);
+        }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    pub(super) fn write(&self, reply: &mut Reply<'_>) {
+        if is_error(&self.answer) {
+            return reply.raw(&self.answer);
+        }
+        match self.query {
+            SlotQueryKind::Count => reply.integer(value::integer(&self.answer).unwrap_or(0)),
+            SlotQueryKind::Keys(_) => {
+                reply.array(self.keys_count);
+                reply.raw(&self.keys);
+            }
+        }
+    }
+}

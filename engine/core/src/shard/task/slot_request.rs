@@ -1,0 +1,53 @@
+//! A request to one slot, and helpers to encode it.
+
+use std::borrow::Cow;
+
+use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::RequestKind;
+
+/// The phrase by which an error says that its slot has executed nothing.
+const NOTHING_CHANGED: &str = "Nothing was changed";
+
+/// A request to one slot, before it is routed.
+#[derive(Debug)]
+pub(crate) struct SlotRequest<'a> {
+    /// The task's own id for the request; it is passed back with the answer.
+    pub(crate) part: u32,
+    pub(crate) slot: Slot,
+    pub(crate) database: Database,
+    pub(crate) kind: RequestKind,
+    pub(crate) write: bool,
+    pub(crate) body: Cow<'a, [u8]>,
+}
+
+/// Writes a command in RESP.
+pub(crate) fn write_command<'a>(to: &mut Vec<u8>, args: impl ExactSizeIterator<Item = &'a [u8]>) {
+    let mut reply = Reply::new(to, false);
+    reply.array(args.len());
+    args.for_each(|arg| reply.bulk(arg));
+}
+
+/// Encodes a command in RESP.
+pub(crate) fn command(args: &[&[u8]]) -> Vec<u8> {
+    let mut body = Vec::new();
+    write_command(&mut body, args.iter().copied());
+    body
+}
+
+/// Whether an answer is an error.
+pub(crate) fn is_error(answer: &[u8]) -> bool {
+    answer.first() == Some(&b'-')
+}
+
+/// One slot's error as the reply to a write on several slots, of which the others may succeed.
+pub(super) fn error_of_one_slot(answer: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(answer);
+    text.replace(NOTHING_CHANGED, "Other slots may have been changed").into_bytes()
+}
+
+/// Whether an error says that its slot has executed nothing.
+pub(super) fn is_refusal(error: &[u8]) -> bool {
+    String::from_utf8_lossy(error).contains(NOTHING_CHANGED)
+}

@@ -1,0 +1,341 @@
+//! A sweep: a request to every slot, for DBSIZE, SCAN, KEYS, RANDOMKEY and FLUSHALL. Slots are
+//! queried in windows, so that no shard gets thousands of requests at once.
+//!
+//! Each slot is answered once, by its leader. So even during slot migrations DBSIZE counts each key
+//! exactly once and SCAN misses none.
+
+use std::collections::BTreeMap;
+
+use piccolo_resp::number::parse_u64;
+use piccolo_resp::{Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::limits::FRAME_BYTES_AIM;
+use piccolo_schema::link::RequestKind;
+use piccolo_store::slot_set::SlotSet;
+
+use super::cursor::Cursor;
+use super::slot_request::{SlotRequest, command, error_of_one_slot, is_error};
+
+/// Maximum slots queried at once.
+const WINDOW_SLOTS: u16 = 256;
+
+/// Maximum slots that one SCAN with a filter visits, if there are more keys than slots. It might
+/// otherwise examine all keys and return none.
+const SCAN_SLOTS_MAX: u16 = 1024;
+
+/// Bytes of keys at which a SCAN page includes no further slot, whatever COUNT is. Far below the
+/// frame limit.
+const PAGE_BYTES_MAX: usize = FRAME_BYTES_AIM;
+
+/// The command that a sweep executes.
+#[derive(Debug)]
+pub(crate) enum SweepKind {
+    DbSize,
+    FlushDb,
+    FlushAll,
+    Keys { pattern: Vec<u8> },
+    RandomKey { seed: u64 },
+    Scan(Scan),
+}
+
+/// The parameters of one SCAN call.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    /// Where the scan resumes.
+    pub(crate) from: Cursor,
+    /// Approximate number of keys wanted.
+    pub(crate) count: usize,
+    /// Options that are passed to each slot.
+    pub(crate) filter: Vec<Vec<u8>>,
+    /// Approximate number of keys per slot.
+    pub(crate) keys_per_slot: usize,
+    /// Whether every node can decode short cursors.
+    pub(crate) short: bool,
+}
+
+/// A running request to every slot.
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    kind: SweepKind,
+    database: Database,
+    /// The slots to query; `None` means all.
+    only: Option<SlotSet>,
+    /// The next slot to query; `Slot::COUNT` after the last.
+    next: u16,
+    slots_queried: u16,
+    outstanding: usize,
+    /// The current window's answers by slot, for SCAN, where their order matters.
+    answers: BTreeMap<u16, Vec<u8>>,
+    total: i64,
+    keys: Vec<u8>,
+    keys_count: usize,
+    /// Where the next SCAN call resumes; `None` if the scan is complete.
+    next_cursor: Option<Cursor>,
+    finished: bool,
+    error: Option<Vec<u8>>,
+}
+
+impl Sweep {
+    pub(crate) fn new(kind: SweepKind, database: Database, only: Option<SlotSet>) -> Self {
+        let database = if matches!(kind, SweepKind::FlushAll) { Database::FIRST } else { database };
+        let next = if let SweepKind::Scan(scan) = &kind { scan.from.slot } else { 0 };
+        Self {
+            kind,
+            database,
+            only: database.slot().map(|slot| std::iter::once(slot).collect()).or(only),
+            next,
+            slots_queried: 0,
+            outstanding: 0,
+            answers: BTreeMap::new(),
+            total: 0,
+            keys: Vec::new(),
+            keys_count: 0,
+            next_cursor: None,
+            finished: false,
+            error: None,
+        }
+    }
+
+    pub(super) fn writes(&self) -> bool {
+        matches!(self.kind, SweepKind::FlushAll | SweepKind::FlushDb)
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.outstanding == 0 && (self.finished || self.error.is_some())
+    }
+
+    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        if self.outstanding > 0 || self.is_done() {
+            return Vec::new();
+        }
+        if self.next >= Slot::COUNT && !matches!(self.kind, SweepKind::RandomKey { .. }) {
+            self.finished = true;
+            return Vec::new();
+        }
+        let window = self.window().min(Slot::COUNT - self.slots_queried.min(Slot::COUNT));
+        if window == 0 {
+            self.finished = true;
+            return Vec::new();
+        }
+        let requests: Vec<SlotRequest<'static>> =
+            (0..window).filter_map(|_| self.next_request()).collect();
+        self.outstanding = requests.len();
+        if requests.is_empty() {
+            // None of the remaining slots is in `only`.
+            (self.next_cursor, self.finished) = (None, true);
+        }
+        requests
+    }
+
+    fn window(&self) -> u16 {
+        match &self.kind {
+            SweepKind::Scan(scan) => {
+                let expected = (scan.count / scan.keys_per_slot.max(1)).min(63) as u16 + 1;
+                // The longer a page takes to fill, the more slots are queried in one round trip.
+                expected.max(self.slots_queried / 4).min(WINDOW_SLOTS)
+            }
+            SweepKind::RandomKey { .. } => 32,
+            _ => WINDOW_SLOTS,
+        }
+    }
+
+    fn next_request(&mut self) -> Option<SlotRequest<'static>> {
+        let slot = loop {
+            let number = match self.kind {
+                // Start at a random slot and wrap around.
+                SweepKind::RandomKey { seed } => self.next.wrapping_add(seed as u16) % Slot::COUNT,
+                _ => self.next,
+            };
+            let slot = Slot::new(number).filter(|_| self.next < Slot::COUNT)?;
+            self.next += 1;
+            if self.only.as_ref().is_none_or(|only| only.contains(slot)) {
+                break slot;
+            }
+        };
+        let number = slot.number();
+        let body = self.body(number);
+        self.slots_queried += 1;
+        let (database, write) = (self.database, self.writes());
+        Some(SlotRequest {
+            part: u32::from(number),
+            slot,
+            database,
+            kind: RequestKind::Sweep,
+            write,
+            body: body.into(),
+        })
+    }
+
+    fn body(&self, number: u16) -> Vec<u8> {
+        match &self.kind {
+            SweepKind::DbSize => command(&[b"SLOT.COUNT"]),
+            SweepKind::FlushDb => command(&[b"SLOT.CLEAR"]),
+            SweepKind::FlushAll => command(&[b"SLOT.CLEARALL"]),
+            SweepKind::Keys { pattern } => command(&[b"SLOT.KEYS", pattern]),
+            SweepKind::RandomKey { seed } => {
+                command(&[b"SLOT.RANDOM", seed.to_string().as_bytes()])
+            }
+            SweepKind::Scan(Scan { from, count, filter, .. }) => {
+                let hash = if from.slot == number { from.hash } else { 0 };
+                let (hash, count) = (hash.to_string(), count.to_string());
+                let mut args: Vec<&[u8]> = vec![b"SLOT.SCAN", hash.as_bytes(), count.as_bytes()];
+                args.extend(filter.iter().map(Vec::as_slice));
+                command(&args)
+            }
+        }
+    }
+
+    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
+        self.outstanding -= 1;
+        if is_error(answer) {
+            let error = if self.writes() { error_of_one_slot(answer) } else { answer.to_vec() };
+            self.error.get_or_insert(error);
+            return;
+        }
+        match self.kind {
+            SweepKind::DbSize => self.total += value::integer(answer).unwrap_or(0),
+            SweepKind::FlushDb | SweepKind::FlushAll => {}
+            SweepKind::Keys { .. } => {
+                for item in value::array_items(answer).into_iter().flatten() {
+                    self.keys.extend_from_slice(item);
+                    self.keys_count += 1;
+                }
+            }
+            SweepKind::RandomKey { .. } => {
+                if value::bulk(answer).is_some() {
+                    (self.keys, self.finished) = (answer.to_vec(), true);
+                }
+            }
+            SweepKind::Scan(_) => {
+                self.answers.insert(part as u16, answer.to_vec());
+            }
+        }
+        if self.outstanding == 0 && matches!(self.kind, SweepKind::Scan(_)) {
+            self.join_window();
+        }
+    }
+
+    /// Merges a window's answers in slot order, up to the wanted count or the page size. The next
+    /// call queries the remaining slots again.
+    fn join_window(&mut self) {
+        let SweepKind::Scan(Scan { count, ref filter, keys_per_slot, .. }) = self.kind else {
+            return;
+        };
+        let is_bounded = !filter.is_empty() && keys_per_slot > 0;
+        for (number, answer) in std::mem::take(&mut self.answers) {
+            let mut parts = value::array_items(&answer).into_iter().flatten();
+            let next = parts.next().and_then(value::bulk).and_then(parse_u64);
+            for item in parts.next().and_then(value::array_items).into_iter().flatten() {
+                self.keys.extend_from_slice(item);
+                self.keys_count += 1;
+            }
+            self.next_cursor = match next {
+                Some(hash) => Some(Cursor { slot: number, hash }),
+                None => (number + 1 < Slot::COUNT).then_some(Cursor { slot: number + 1, hash: 0 }),
+            };
+            let full = self.keys_count >= count || self.keys.len() >= PAGE_BYTES_MAX;
+            if next.is_some() || full {
+                self.finished = true;
+                break;
+            }
+        }
+        self.finished |=
+            self.next_cursor.is_none() || is_bounded && self.slots_queried >= SCAN_SLOTS_MAX;
+    }
+
+    pub(super) fn write(&self, reply: &mut Reply<'_>) {
+        if let Some(error) = &self.error {
+            return reply.raw(error);
+        }
+        match self.kind {
+            SweepKind::DbSize => reply.integer(self.total),
+            SweepKind::FlushDb | SweepKind::FlushAll => reply.ok(),
+            SweepKind::RandomKey { .. } if self.keys.is_empty() => reply.null(),
+            SweepKind::RandomKey { .. } => reply.raw(&self.keys),
+            SweepKind::Keys { .. } => {
+                reply.array(self.keys_count);
+                reply.raw(&self.keys);
+            }
+            SweepKind::Scan(Scan { short, .. }) => {
+                let cursor = self.next_cursor.map_or(0, |cursor| cursor.encode(short));
+                reply.array(2);
+                reply.bulk(cursor.to_string().as_bytes());
+                reply.array(self.keys_count);
+                reply.raw(&self.keys);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
+    use piccolo_schema::features::SHORT_CURSORS;
+    use piccolo_schema::time::Now;
+
+    use super::*;
+    use crate::shard::Shard;
+    use crate::shard::clients::session::ListenerKind;
+    use crate::shard::testing::leader;
+    use crate::shard::transport::ConnectionId;
+    use crate::shard::{Control, Members};
+
+    fn round_trip(shard: &mut Shard, client: ConnectionId, words: &[&[u8]]) -> Vec<u8> {
+        shard.received(client, &command(words));
+        let mut reply = Vec::new();
+        while reply.is_empty() {
+            shard.turn();
+            reply = shard.output(client).to_vec();
+        }
+        shard.sent(client, reply.len());
+        reply
+    }
+
+    /// All keys are in one slot, far more than fit a page. Some clients store the cursor as a
+    /// double, and a cursor may date from before all nodes supported short ones.
+    #[test]
+    fn a_scan_finds_every_key_though_its_cursors_are_rounded_and_change_their_form() {
+        let mut shard = leader(Now::default());
+        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
+        let keys: BTreeSet<Vec<u8>> = (0..2000).map(|n| format!("{{s}}{n}").into_bytes()).collect();
+        for key in &keys {
+            assert_eq!(round_trip(&mut shard, client, &[b"SET", key, b"v"]), b"+OK\r\n");
+        }
+        for long_pages in [0, 17, 50] {
+            let (mut cursor, mut found, mut pages) = (0.0, BTreeSet::new(), 0);
+            loop {
+                let features = if pages < long_pages { 0 } else { SHORT_CURSORS };
+                let members = Members { features, ..Members::default() };
+                shard.control(Control::Members(Arc::new(members)));
+                let text = (cursor as u64).to_string();
+                let reply = round_trip(&mut shard, client, &[b"SCAN", text.as_bytes()]);
+                let parts: Vec<&[u8]> = value::array_items(&reply).unwrap().collect();
+                let next = value::bulk(parts[0]).and_then(parse_u64).unwrap();
+                assert!(features == 0 || next < 1 << 53, "{next}");
+                let page_keys = value::array_items(parts[1]).unwrap().filter_map(value::bulk);
+                found.extend(page_keys.map(<[u8]>::to_vec));
+                (cursor, pages) = (next as f64, pages + 1);
+                if next == 0 {
+                    break;
+                }
+            }
+            assert!(found == keys && pages < 400, "{} keys in {pages} pages", found.len());
+        }
+    }
+
+    #[test]
+    fn one_call_scans_a_database_with_fewer_keys_than_its_count() {
+        let mut shard = leader(Now::default());
+        let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
+        for key in [b"a", b"b", b"c", b"d", b"e"] {
+            round_trip(&mut shard, client, &[b"SET", key, b"v"]);
+        }
+        for scan in [&[&b"SCAN"[..], b"0"][..], &[b"SCAN", b"0", b"MATCH", b"?"]] {
+            let reply = round_trip(&mut shard, client, scan);
+            assert!(reply.starts_with(b"*2\r\n$1\r\n0\r\n*5\r\n"), "{}", reply.escape_ascii());
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! The input buffer of a connection.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use piccolo_store::LONG_VALUE_BYTES_MIN;
+
+/// Spare capacity after the announced length of a long command, so that options after the value
+/// cause no reallocation.
+const OPTIONS_BYTES: usize = 256;
+
+/// Bytes that are allocated up front for a command that announces at least as many. Beyond that,
+/// the buffer grows to [`GROWTH_FACTOR`] times the bytes received: a client can announce any length
+/// without sending it.
+const UPFRONT_BYTES_MAX: usize = 1 << 20;
+const GROWTH_FACTOR: usize = 8;
+
+/// Bytes that were received and are not consumed yet.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    bytes: Vec<u8>,
+    /// Replaces `bytes` while the buffer is lent, so that others can keep references into it.
+    lent: Bytes,
+    start: usize,
+    /// The first unread command is long and not consumed yet, and capacity is reserved for it.
+    is_long: bool,
+    /// Capacity that stays allocated while the buffer is empty.
+    kept_capacity: usize,
+    /// Range of the last executed command while it is still in the buffer, for the slow log.
+    last_range: (usize, usize),
+}
+
+impl Inbox {
+    /// An empty buffer that keeps `kept_capacity` bytes allocated whenever it is empty.
+    pub(crate) fn new(kept_capacity: usize) -> Self {
+        Self { kept_capacity, ..Self::default() }
+    }
+
+    #[inline]
+    pub(crate) fn unread(&self) -> &[u8] {
+        &self.buffer()[self.start..]
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.buffer().len() - self.start
+    }
+
+    /// Capacity in bytes, including the unread bytes.
+    pub(crate) fn capacity(&self) -> usize {
+        self.bytes.capacity().max(self.len())
+    }
+
+    #[inline]
+    pub(crate) fn extend(&mut self, bytes: &[u8]) {
+        if self.start == self.bytes.len() {
+            self.clear();
+        }
+        if self.start > 0 && self.bytes.len() + bytes.len() > self.bytes.capacity() {
+            self.compact();
+        }
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Whether the first unread command is long.
+    pub(crate) fn is_long(&self) -> bool {
+        self.is_long
+    }
+
+    /// Bytes that the next read may add: for a long command, only the free reserved capacity. Zero
+    /// once that is full; if the command is still incomplete, [`Self::reserve_command`] reserves
+    /// more.
+    pub(crate) fn read_limit(&self) -> usize {
+        if self.is_long { self.bytes.capacity() - self.bytes.len() } else { usize::MAX }
+    }
+
+    /// Reserves capacity for a command of at least `bytes`, including those already received, so
+    /// that it is not copied as it grows. Called again after each read that leaves it incomplete.
+    pub(crate) fn reserve_command(&mut self, bytes: usize) {
+        if bytes <= self.kept_capacity {
+            return;
+        }
+        self.compact();
+        self.is_long = bytes >= LONG_VALUE_BYTES_MIN;
+        let (received, capacity) = (self.bytes.len(), self.bytes.capacity());
+        if received == capacity {
+            let allowed = bytes.min(UPFRONT_BYTES_MAX.max(GROWTH_FACTOR * received));
+            // Reserve exactly what one long value needs. A command with many short arguments
+            // announces only the next argument, so grow geometrically in that case.
+            let has_many_args = bytes - received < received / 16;
+            let new_capacity =
+                allowed.max(if has_many_args { capacity / 2 * 3 } else { 0 }) + OPTIONS_BYTES;
+            self.bytes.reserve_exact(new_capacity - received);
+        }
+    }
+
+    /// Reserves capacity for a frame from another node. Nodes are trusted, so all of it is reserved
+    /// at once.
+    pub(crate) fn reserve_frame(&mut self, bytes: usize) {
+        // Reads of a long frame are limited to the capacity, so one condition must decide both.
+        self.is_long = bytes >= LONG_VALUE_BYTES_MIN;
+        if self.is_long && bytes > self.bytes.capacity() - self.start {
+            self.compact();
+            self.bytes.reserve_exact(bytes - self.bytes.len());
+        }
+    }
+
+    /// Lends the buffer to the code that executes long commands, until [`Self::take_back`]. `None`
+    /// if the buffer is short or has much unused capacity, which a reference to a value would keep
+    /// allocated too.
+    pub(crate) fn lend(&mut self) -> Option<Bytes> {
+        let (bytes, capacity) = (self.bytes.len(), self.bytes.capacity());
+        if bytes < LONG_VALUE_BYTES_MIN || capacity - bytes > bytes / 16 {
+            return None;
+        }
+        self.lent = Bytes::from(std::mem::take(&mut self.bytes));
+        Some(self.lent.clone())
+    }
+
+    /// Ends the loan. Borrowers that keep a value have taken their own references by now.
+    pub(crate) fn take_back(&mut self) {
+        let lent = std::mem::take(&mut self.lent);
+        if lent.is_empty() {
+            return;
+        }
+        if self.start == 0 {
+            self.bytes = Vec::from(lent);
+        } else {
+            self.bytes = lent[self.start..].to_vec();
+            (self.start, self.last_range) = (0, (0, 0));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn consume(&mut self, bytes: usize) {
+        self.start += bytes;
+        self.is_long = false;
+        if self.start == self.bytes.len() && self.bytes.capacity() > self.kept_capacity {
+            self.clear();
+            self.bytes.shrink_to(self.kept_capacity);
+        }
+    }
+
+    /// Consumes everything up to the end of the command at `last_range` in the unread bytes.
+    #[inline]
+    pub(crate) fn consume_command(&mut self, last_range: Range<usize>) {
+        self.last_range = (self.start + last_range.start, self.start + last_range.end);
+        self.consume(last_range.end);
+    }
+
+    /// The last executed command, if it is still in the buffer.
+    pub(crate) fn last_command(&self) -> &[u8] {
+        self.bytes.get(self.last_range.0..self.last_range.1).unwrap_or_default()
+    }
+
+    /// Replaces the first `bytes` unread bytes by `with`.
+    pub(crate) fn replace(&mut self, bytes: usize, with: &[u8]) {
+        self.bytes.splice(self.start..self.start + bytes, with.iter().copied());
+    }
+
+    #[inline]
+    fn buffer(&self) -> &[u8] {
+        if self.lent.is_empty() { &self.bytes } else { &self.lent }
+    }
+
+    fn compact(&mut self) {
+        self.bytes.drain(..self.start);
+        (self.start, self.last_range) = (0, (0, 0));
+    }
+
+    fn clear(&mut self) {
+        self.bytes.clear();
+        (self.start, self.last_range) = (0, (0, 0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Receives a command of `whole` bytes. `announced_len` maps the bytes received to the minimum
+    /// length known by then. Returns the numbers of reads and of reallocations.
+    fn receive_command(
+        inbox: &mut Inbox,
+        whole: usize,
+        announced_len: impl Fn(usize) -> usize,
+    ) -> (usize, usize) {
+        let (mut reads, mut reallocations) = (0, 0);
+        while inbox.len() < whole {
+            let (received, capacity) = (inbox.len(), inbox.bytes.capacity());
+            inbox.reserve_command(announced_len(received));
+            inbox.extend(&vec![0; inbox.read_limit().min(whole - received).min(64 << 10)]);
+            (reads, reallocations) =
+                (reads + 1, reallocations + usize::from(inbox.bytes.capacity() != capacity));
+        }
+        (reads, reallocations)
+    }
+
+    #[test]
+    fn a_long_value_gets_exactly_the_capacity_it_needs() {
+        for bytes in [300_000, 1 << 20, 4 << 20, 64 << 20] {
+            let mut inbox = Inbox::new(8 << 10);
+            inbox.extend(&[0; 100]);
+            inbox.consume(50);
+            let whole = bytes + 60;
+            let (_, reallocations) = receive_command(&mut inbox, whole, |_| whole);
+            assert!(reallocations <= 6, "{reallocations} of {bytes}");
+            assert!(inbox.read_limit() <= OPTIONS_BYTES, "{} are free", inbox.read_limit());
+            inbox.extend(&vec![0; inbox.read_limit()]);
+            assert_eq!(inbox.read_limit(), 0, "it is there, whoever waits for what");
+            assert!(inbox.lend().is_some());
+            inbox.take_back();
+            inbox.consume(whole);
+            assert_eq!(inbox.read_limit(), usize::MAX);
+        }
+    }
+
+    #[test]
+    fn an_announced_length_alone_allocates_little() {
+        let mut inbox = Inbox::new(8 << 10);
+        inbox.extend(&[0; 100]);
+        inbox.reserve_command(64 << 20);
+        assert_eq!(inbox.bytes.capacity(), UPFRONT_BYTES_MAX + OPTIONS_BYTES);
+    }
+
+    /// Tests lengths near the threshold for long frames, also after another frame.
+    #[test]
+    fn a_frame_of_any_length_is_received_completely() {
+        for kept_capacity in [8 << 10, LONG_VALUE_BYTES_MIN] {
+            for before in [0, 70_000, LONG_VALUE_BYTES_MIN, 2 * LONG_VALUE_BYTES_MIN] {
+                for frame in (LONG_VALUE_BYTES_MIN - 16..=LONG_VALUE_BYTES_MIN + 16).step_by(8) {
+                    let mut inbox = Inbox::new(kept_capacity);
+                    for bytes in [before, frame] {
+                        while inbox.len() < bytes {
+                            let next = inbox.read_limit().min(bytes - inbox.len()).min(60_000);
+                            assert!(next > 0, "{} of {frame} behind {before}", inbox.len());
+                            inbox.extend(&vec![0; next]);
+                            inbox.reserve_frame(bytes);
+                        }
+                        inbox.consume(bytes);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Each argument of such a command announces only its own length.
+    #[test]
+    fn a_command_of_many_short_parts_is_read_in_few_steps() {
+        let (reads, reallocations) =
+            receive_command(&mut Inbox::new(8 << 10), 10_000_000, |received| received + 20);
+        assert!(reads < 180 && reallocations < 15, "{reads} reads, {reallocations} moves");
+    }
+}

@@ -1,0 +1,131 @@
+//! The output buffer of a connection.
+
+use bytes::Bytes;
+
+use piccolo_resp::{Reply, ValueChunk};
+
+/// Bytes of replies that a client may leave unread before its commands stop executing
+/// (backpressure). Large, because common clients write a whole pipeline before they read.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 64 << 20;
+
+/// Bytes to send: an owned buffer, interleaved with long values that are shared with the store.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    pub(crate) bytes: Vec<u8>,
+    start: usize,
+    /// Shared values to send between the owned bytes, in order.
+    chunks: Vec<ValueChunk>,
+    /// Capacity that stays allocated while the buffer is empty.
+    kept_capacity: usize,
+}
+
+impl Outbox {
+    /// An empty buffer that keeps `kept_capacity` bytes allocated whenever it is empty.
+    pub(crate) fn new(kept_capacity: usize) -> Self {
+        Self { kept_capacity, ..Self::default() }
+    }
+
+    /// A writer that appends a reply without copying long values.
+    #[inline]
+    pub(crate) fn reply(&mut self, resp3: bool) -> Reply<'_> {
+        Reply::new(&mut self.bytes, resp3).with_chunks(&mut self.chunks)
+    }
+
+    /// Appends bytes without copying them.
+    pub(crate) fn push_shared(&mut self, value: Bytes) {
+        self.chunks.push(ValueChunk { at: self.bytes.len(), value: value.into() });
+    }
+
+    /// Number of bytes to be sent.
+    #[inline]
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        let chunks: usize = self.chunks.iter().map(|chunk| chunk.value.len()).sum();
+        self.bytes.len() - self.start + chunks
+    }
+
+    /// Whether the buffer may hold more memory than it always keeps allocated.
+    #[inline]
+    pub(crate) fn is_oversized(&self) -> bool {
+        self.bytes.capacity() > 2 * self.kept_capacity || !self.chunks.is_empty()
+    }
+
+    /// Bytes of memory attributed to this buffer, including its share of shared values.
+    pub(crate) fn own_bytes(&self) -> usize {
+        self.bytes.len()
+            + self.chunks.iter().map(|chunk| chunk.value.charged_bytes()).sum::<usize>()
+    }
+
+    /// Whether the client has left so much unread that its commands stop executing.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.unsent_bytes() > OUTPUT_BYTES_MAX
+    }
+
+    /// Whether the owned buffer is longer than `bytes`, or shared values make the outbox full.
+    #[inline]
+    pub(crate) fn exceeds(&self, bytes: usize) -> bool {
+        self.bytes.len() > bytes || !self.chunks.is_empty() && self.is_full()
+    }
+
+    /// The next contiguous run of bytes to send.
+    #[inline]
+    pub(crate) fn unsent(&self) -> &[u8] {
+        match self.chunks.first() {
+            None => &self.bytes[self.start..],
+            Some(chunk) if chunk.at == self.start => &chunk.value,
+            Some(chunk) => &self.bytes[self.start..chunk.at],
+        }
+    }
+
+    /// Records that the first `bytes` of [`Self::unsent`] were sent.
+    pub(crate) fn on_sent(&mut self, bytes: usize) {
+        if let Some(chunk) = self.chunks.first_mut().filter(|chunk| chunk.at == self.start) {
+            chunk.value.advance(bytes);
+            if chunk.value.is_empty() {
+                self.chunks.remove(0);
+            }
+            return;
+        }
+        self.start += bytes;
+        if self.start > self.bytes.len() / 2 {
+            self.bytes.drain(..self.start);
+            self.chunks.iter_mut().for_each(|chunk| chunk.at -= self.start);
+            self.start = 0;
+        }
+        if self.bytes.is_empty() {
+            self.bytes.shrink_to(self.kept_capacity);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Shared values lie between other replies, and writes may have any length.
+    #[test]
+    fn shared_values_are_sent_in_order_with_other_replies() {
+        let values = [30_000, 1, 70_000].map(|bytes| Bytes::from(vec![b'x'; bytes]));
+        for part in [1, 1_000, 77_777, usize::MAX] {
+            let (mut outbox, mut expected, mut sent) = (Outbox::new(0), Vec::new(), Vec::new());
+            for value in &values {
+                outbox.reply(false).ok();
+                outbox.reply(false).shared(&value.clone().into());
+                outbox.push_shared(value.slice(..1));
+                Reply::new(&mut expected, false).ok();
+                Reply::new(&mut expected, false).bulk(value);
+                expected.push(b'x');
+            }
+            assert!(outbox.bytes.len() < 100, "nothing is copied");
+            while outbox.unsent_bytes() > 0 {
+                let unsent = outbox.unsent();
+                let bytes = unsent.len().min(part);
+                assert!(bytes > 0);
+                sent.extend_from_slice(&unsent[..bytes]);
+                outbox.on_sent(bytes);
+                assert_eq!(outbox.unsent_bytes(), expected.len() - sent.len());
+            }
+            assert!(sent == expected, "parts of {part}");
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! One turn of the shard's event loop: the order of its phases, and the execution of client
+//! commands.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use piccolo_resp::{Args, Span};
+use piccolo_schema::time::Moment;
+
+use crate::shard::Shard;
+use crate::shard::clients::batch::{Batch, Item};
+use crate::shard::clients::connection::Connection;
+use crate::shard::clients::invocation::{DispatchResult, Invocation};
+use crate::shard::console::dispatch::ConsoleCall;
+use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
+use crate::shard::peers::LinkEvent;
+use crate::shard::slots::fast_path::{NoSiblings, Siblings};
+use crate::shard::transport::ConnectionId;
+use crate::stats::durations::Path;
+
+/// Interval of the periodic tick, which checks links, sessions and expiry.
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Delay before writes that wait for the disk are tried again.
+const DISK_RETRY_DELAY: Duration = Duration::from_millis(5);
+/// Limit on the commands of one connection in one turn, for fairness.
+const TURN_COMMANDS_MAX: usize = 1024;
+
+impl Shard {
+    /// Runs one turn without direct access to sibling shards.
+    pub fn turn(&mut self) {
+        self.turn_with_siblings(&mut NoSiblings);
+    }
+
+    /// Runs one turn. Fast-path commands for a sibling's slots run directly if that sibling is
+    /// idle.
+    pub fn turn_with_siblings(&mut self, siblings: &mut dyn Siblings) {
+        self.clients.begin_turn(&self.env.context);
+        self.apply_disk_backpressure();
+        self.run_commands(siblings);
+        self.clients.tick_requests(&mut self.slots, &mut self.env);
+        if self.env.context.now.moment.since(self.last_tick) >= TICK_INTERVAL {
+            self.tick();
+        }
+        self.maintenance.turn(&mut self.slots, &mut self.env);
+        self.slots.resume_held_requests(&mut self.env);
+        self.dispatch_events();
+        self.clients.run_tasks(&mut self.slots, &mut self.env);
+        self.clients.tick_fetches(&mut self.env);
+        self.env.peers.write(&mut self.env.context);
+        self.dispatch_events();
+        self.clients.end_turn(&self.slots, &mut self.env);
+        self.slots.write_wal(&self.env.context);
+        self.slots.free_dropped_tables();
+        let context = &mut self.env.context;
+        self.maintenance.publish(&mut self.slots, context);
+        context.published().publish(&context.counters);
+    }
+
+    /// Applies backpressure to client writes while the disk is too far behind.
+    #[inline]
+    fn apply_disk_backpressure(&mut self) {
+        let context = &self.env.context;
+        if let Some(disk) = &mut self.slots.feed.disk
+            && disk.begin_turn(context.now, &context.shared, context.index)
+            && context.counters.slots_led > 0
+        {
+            self.clients.pause_writes(context.now.moment + DISK_RETRY_DELAY);
+        }
+    }
+
+    /// Runs the periodic checks.
+    #[cold]
+    fn tick(&mut self) {
+        self.last_tick = self.env.context.now.moment;
+        self.batch.shrink();
+        self.env.peers.tick(&mut self.env.context);
+        self.dispatch_events();
+        let Self { clients, maintenance, slots, env, .. } = self;
+        clients.tick(slots, env);
+        let liveness_changes = env.peers.check_liveness(&env.context);
+        for node in &liveness_changes.lost {
+            clients.retry_reads_at(env, *node);
+        }
+        maintenance.tick(slots, env, &liveness_changes);
+        slots.drop_idle_history(env.context.now.moment);
+        slots.scripts.last_save = super::console::last_save(&env.context);
+        if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {
+            env.context.warn(warning);
+        }
+        if let Some(disk) = &slots.feed.disk {
+            disk.publish(&env.context.published().wal);
+        }
+        env.context.update_memory_limit();
+        env.context.sample_rates();
+        let Context { slowlog, shared, index, .. } = &mut env.context;
+        slowlog.publish(&shared[usize::from(*index)].slowlog);
+        env.context.published().publish_rest(&env.context.counters);
+    }
+
+    /// Dispatches the events and answers that lower parts have queued to the parts that handle
+    /// them.
+    #[inline]
+    pub(super) fn dispatch_events(&mut self) {
+        if !self.env.peers.events.is_empty() {
+            self.dispatch_link_events();
+        }
+        self.clients.deliver_own_answers(&mut self.slots, &mut self.env);
+        if !self.slots.marks.events.is_empty() {
+            self.maintenance.handle_events(&mut self.slots, &mut self.env);
+        }
+    }
+
+    #[cold]
+    fn dispatch_link_events(&mut self) {
+        let Self { clients, slots, env, .. } = self;
+        while let Some(event) = env.peers.events.pop_front() {
+            match event {
+                LinkEvent::Opened(node, lane) => slots.link_opened(env, node, lane),
+                LinkEvent::Lost(node, lane) => clients.on_link_lost(env, node, lane),
+            }
+        }
+    }
+
+    /// Records the duration of the last turn, including the caller's I/O. It is an upper bound on
+    /// the latency, from read to write, of every command that was read and answered in that turn.
+    #[inline]
+    pub fn turn_took(&mut self, took: Duration) {
+        let took = took.as_secs() * 1_000_000 + u64::from(took.subsec_micros());
+        let Context { counters, slowlog, now, .. } = &mut self.env.context;
+        let last_of = |connection_id| {
+            self.clients.connections.get(connection_id).map(Connection::last_command)
+        };
+        slowlog.end_turn(counters, now.wall, took, last_of);
+        counters.busy += took;
+        let local_commands = counters.commands.saturating_sub(counters.deferred);
+        let commands = local_commands.saturating_sub(counters.timed);
+        if commands > 0 {
+            counters.timed = local_commands;
+            counters.durations[Path::Local as usize].add(took, commands);
+        }
+    }
+
+    /// When the shard needs its next turn, even if no input arrives.
+    pub fn deadline(&self) -> Moment {
+        let ShardEnv { context, peers, .. } = &self.env;
+        let now = context.now.moment;
+        let own = if peers.has_pending_output() || self.slots.has_more_work() {
+            now
+        } else {
+            self.last_tick + TICK_INTERVAL
+        };
+        let own = self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.wal.deadline()));
+        own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
+    }
+
+    /// Executes the commands received on the connections that are marked ready.
+    fn run_commands(&mut self, siblings: &mut dyn Siblings) {
+        let mut batch = std::mem::take(&mut self.batch);
+        // A connection that becomes ready during this loop is read in the next turn.
+        for _ in 0..self.clients.connections.ready() {
+            let Some(client) = self.clients.connections.pop_ready() else { continue };
+            let connection_id = client.id;
+            if client.session.is_native(client.inbox.unread()) {
+                self.clients.run_native(&mut self.slots, &mut self.env, connection_id);
+                continue;
+            }
+            let mut taken = 0;
+            while let (read, false) = self.clients.read_commands(
+                &self.slots,
+                &self.env.context,
+                connection_id,
+                &mut batch,
+            ) {
+                // The batch is full: execute it, then read on.
+                self.run_batch(&mut batch, siblings);
+                taken += read;
+                if taken >= TURN_COMMANDS_MAX || self.clients.connections.must_yield(connection_id)
+                {
+                    self.clients.connections.mark_ready(connection_id);
+                    break;
+                }
+            }
+        }
+        self.run_batch(&mut batch, siblings);
+        self.batch = batch;
+    }
+
+    /// Prefetches the memory that the batch needs, then executes the batch in order.
+    fn run_batch(&mut self, batch: &mut Batch, siblings: &mut dyn Siblings) {
+        self.slots.prefetch(batch.local_keys());
+        if self.env.context.shards > 1 {
+            let keys = batch.keys().map(|keyed| (keyed.slot, keyed.hash));
+            self.slots.prefetch_at_siblings(&self.env.context, &keys, siblings);
+        }
+        let mut begin = 0;
+        for (connection_id, end) in batch.connections.drain(..) {
+            self.run_items(connection_id, &batch.items[begin..end], &batch.spans, siblings);
+            begin = end;
+            self.clients.enforce_budget_if_overdrawn(&self.slots, &mut self.env);
+        }
+        batch.items.clear();
+        batch.spans.clear();
+        self.clients.run_tasks(&mut self.slots, &mut self.env);
+    }
+
+    /// Executes the commands of one connection. If a command pauses the connection, the commands
+    /// after it are parsed again later.
+    fn run_items(
+        &mut self,
+        connection_id: ConnectionId,
+        items: &[Item],
+        spans: &[Span],
+        siblings: &mut dyn Siblings,
+    ) {
+        if self.clients.is_paused(connection_id) {
+            // A command of another connection is closing this one.
+            return self.clients.restart_parser(&self.env.context, connection_id, 0);
+        }
+        let lent =
+            Item::any_long(items).then(|| self.clients.lend_inbox(&mut self.env, connection_id));
+        // With eviction, only the slow path can decide whether a long value fits.
+        let allows_fast_path = lent.is_none() || !self.env.context.memory.policy.evicts();
+        let mut done = 0;
+        while done < items.len() {
+            if allows_fast_path {
+                let (Self { clients, slots, env, .. }, rest) = (&mut *self, &items[done..]);
+                done += clients.run_fast_path(slots, env, connection_id, rest, spans, siblings);
+            }
+            let Some(item) = items.get(done) else { break };
+            let waits = self.clients.connections.must_yield(connection_id)
+                || !self.run_slow_path(connection_id, item, spans);
+            done += usize::from(!waits);
+            if waits || self.clients.is_paused(connection_id) {
+                // The parser may have read ahead into commands that are not executed now.
+                self.clients.restart_parser(&self.env.context, connection_id, done);
+                break;
+            }
+        }
+        if let Some(last) = items[..done].last() {
+            self.clients.consume(&mut self.env.context, connection_id, last);
+        }
+        if let Some(opened) = lent {
+            self.clients.take_back(&mut self.env, connection_id, opened);
+        }
+    }
+
+    /// Executes or forwards one command that cannot take the fast path. Returns false if the
+    /// command has to wait; it is then parsed again later.
+    #[inline(never)]
+    fn run_slow_path(&mut self, connection_id: ConnectionId, item: &Item, spans: &[Span]) -> bool {
+        let Self { console, clients, slots, env, .. } = self;
+        let (command, inbox) = match clients.begin_command(&mut env.context, connection_id, item) {
+            ControlFlow::Continue(begun) => begun,
+            ControlFlow::Break(done) => return done,
+        };
+        let args = Args::new(inbox.unread(), item.spans_of(spans));
+        let body = &inbox.unread()[item.start as usize..item.end as usize];
+        let slot = item.key_location.map(|keyed| keyed.slot);
+        let call = Invocation { connection_id, command, args, slot, body };
+        let taken = match clients.dispatch(slots, env, &call) {
+            DispatchResult::Taken => true,
+            DispatchResult::Waits => false,
+            DispatchResult::ForConsole(which) => {
+                let mut dialogue = ConsoleCall { connection_id, console, clients, slots, env };
+                dialogue.answer(which, &call.args, body.len())
+            }
+        };
+        clients.end_command(&mut env.context, connection_id, inbox, taken);
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,11 @@
+//! Counters, gauges and histograms that shards publish for INFO, the metrics and the admin API.
+
+pub(crate) mod calls;
+pub(crate) mod counters;
+pub(crate) mod disk;
+pub mod durations;
+pub(crate) mod gauge;
+pub(crate) mod info;
+pub mod load;
+pub(crate) mod peers;
+pub mod slowlog;

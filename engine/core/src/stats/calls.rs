@@ -1,0 +1,148 @@
+//! Per-command call counts, by result.
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::number::{COMMAND_NUMBERS, CommandNumber, KEYED_COMMAND_NUMBERS};
+
+use super::gauge::Gauge;
+use super::info::RateMeter;
+
+/// The result of a command, derived from its reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum CallResult {
+    /// Executed, or queued in a transaction.
+    #[default]
+    Ok,
+    /// Refused because of a client error or a limit.
+    Error,
+    /// No leader of the key's slot answered in time: CLUSTERDOWN or UNKNOWN.
+    Unserved,
+}
+
+impl CallResult {
+    /// Every result.
+    pub const ALL: [Self; 3] = [Self::Ok, Self::Error, Self::Unserved];
+
+    /// The label in the metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Error => "error",
+            Self::Unserved => "unserved",
+        }
+    }
+
+    /// Classifies a complete RESP reply.
+    pub(crate) fn from_reply(reply: &[u8]) -> Self {
+        if reply.first() == Some(&b'-') { Self::from_error_reply(reply) } else { Self::Ok }
+    }
+
+    fn from_error_reply(reply: &[u8]) -> Self {
+        let unserved = matches!(
+            ReplyErrorKind::of(reply),
+            Some(ReplyErrorKind::ClusterDown | ReplyErrorKind::Unknown)
+        );
+        if unserved { Self::Unserved } else { Self::Error }
+    }
+}
+
+/// Call counts by command number and result.
+#[derive(Debug)]
+pub(crate) struct Calls {
+    /// A separate inline array, so that the fast path finds its counter with one instruction.
+    ok: [u64; COMMAND_NUMBERS],
+    others: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBERS]>,
+    /// The total of all results other than `Ok`.
+    failures: u64,
+    /// Samples for the per-second rates in INFO.
+    pub(crate) rate_meter: RateMeter,
+}
+
+impl Calls {
+    /// Counts a successful command with keys.
+    #[inline]
+    pub(crate) fn count_ok(&mut self, number: CommandNumber) {
+        debug_assert!(usize::from(number) < KEYED_COMMAND_NUMBERS);
+        self.ok[usize::from(number) % KEYED_COMMAND_NUMBERS] += 1;
+    }
+
+    #[cold]
+    pub(crate) fn count_error(&mut self, number: CommandNumber, reply: &[u8]) {
+        self.count(number, CallResult::from_error_reply(reply));
+    }
+
+    pub(crate) fn count(&mut self, number: CommandNumber, result: CallResult) {
+        match result {
+            CallResult::Ok => self.ok[usize::from(number)] += 1,
+            other => {
+                self.others[usize::from(number)][other as usize] += 1;
+                self.failures += 1;
+            }
+        }
+    }
+}
+
+impl Default for Calls {
+    fn default() -> Self {
+        let others = Box::new([[0; CallResult::ALL.len()]; COMMAND_NUMBERS]);
+        Self { ok: [0; COMMAND_NUMBERS], others, failures: 0, rate_meter: RateMeter::default() }
+    }
+}
+
+/// The call counts as published to other threads.
+#[derive(Debug)]
+pub struct SharedCalls {
+    counts: Box<[[Gauge; CallResult::ALL.len()]]>,
+    /// While this total is unchanged, only the `Ok` counts need to be published.
+    failures: Gauge,
+}
+
+impl SharedCalls {
+    /// The number of calls of this command with this result.
+    pub fn get(&self, number: CommandNumber, result: CallResult) -> u64 {
+        self.counts[usize::from(number)][result as usize].get()
+    }
+
+    pub(crate) fn publish(&self, calls: &Calls) {
+        for (gauges, ok) in self.counts.iter().zip(&calls.ok) {
+            gauges[CallResult::Ok as usize].set(*ok);
+        }
+        if self.failures.get() == calls.failures {
+            return;
+        }
+        self.failures.set(calls.failures);
+        for (gauges, others) in self.counts.iter().zip(&*calls.others) {
+            for result in [CallResult::Error, CallResult::Unserved] {
+                gauges[result as usize].set(others[result as usize]);
+            }
+        }
+    }
+}
+
+impl Default for SharedCalls {
+    fn default() -> Self {
+        let counts = (0..COMMAND_NUMBERS).map(|_| Default::default()).collect();
+        Self { counts, failures: Gauge::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_has_a_number_of_its_own() {
+        let mut numbers: Vec<CommandNumber> = Vec::new();
+        for command in piccolo_command::all() {
+            numbers.push(command.number);
+            numbers.extend(command.subcommands().iter().map(|sub| sub.number));
+        }
+        let count = numbers.len();
+        numbers.sort_unstable();
+        numbers.dedup();
+        assert_eq!(numbers.len(), count);
+        assert!(
+            numbers.iter().all(|number| *number < piccolo_command::number::RESERVED),
+            "{numbers:?}"
+        );
+    }
+}

@@ -1,0 +1,296 @@
+//! A shard's counters: updated by the thread that runs the shard, and published to all threads.
+
+use std::sync::Arc;
+
+use piccolo_command::script::gauges::ScriptGauges;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::NodeId;
+use piccolo_store::keyspace::Lookups;
+use piccolo_store::sizes::{DatabaseSizes, Size};
+use piccolo_store::tally::Tally;
+
+use super::calls::{Calls, SharedCalls};
+use super::disk::{WalBufferGauges, WalWriterGauges};
+use super::durations::{Durations, Path, SharedDurations};
+use super::gauge::Gauge;
+use super::info::InfoGauges;
+use super::peers::{LinkState, PeerList};
+use super::slowlog::SharedSlowlog;
+
+/// The protocol of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Proto {
+    /// A RESP client, on any port.
+    Resp,
+    /// A client of the native protocol.
+    Native,
+    /// Another node.
+    Peer,
+}
+
+impl Proto {
+    /// All protocols.
+    pub const ALL: [Self; 3] = [Self::Resp, Self::Native, Self::Peer];
+
+    /// The label in the metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Resp => "resp",
+            Self::Native => "native",
+            Self::Peer => "peer",
+        }
+    }
+}
+
+/// The private, non-atomic counters of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    pub(crate) commands: u64,
+    pub(crate) tally: Tally,
+    pub(crate) expired: u64,
+    pub(crate) evicted: u64,
+    pub(crate) accepted: u64,
+    pub(crate) connections: u64,
+    /// How many of the accepted and of the open connections use the native protocol.
+    pub(crate) native_accepted: u64,
+    pub(crate) native_connections: u64,
+    pub(crate) slow_clients_closed: u64,
+    pub(crate) forwarded: u64,
+    pub(crate) redirected: u64,
+    pub(crate) link_faults: u64,
+    pub(crate) slots_led: u64,
+    pub(crate) slots_lost: u64,
+    /// Completed slot migrations.
+    pub(crate) migrations: u64,
+    pub(crate) snapshots: u64,
+    pub(crate) snapshot_bytes: u64,
+    /// How many of `commands` could not be answered immediately.
+    pub(crate) deferred: u64,
+    /// Commands whose duration was recorded as the duration of their turn.
+    pub(crate) timed: u64,
+    /// Key lookups by read-only commands.
+    pub(crate) lookups: Lookups,
+    /// Bytes by [`Proto`].
+    pub(crate) received: [u64; Proto::ALL.len()],
+    pub(crate) sent: [u64; Proto::ALL.len()],
+    /// Microseconds spent in turns.
+    pub(crate) busy: u64,
+    /// Turns that reached the threshold of the slow log.
+    pub(crate) slow_turns: u64,
+    pub(crate) calls: Calls,
+    /// By [`Path`].
+    pub(crate) durations: [Durations; Path::ALL.len()],
+}
+
+impl Counters {
+    /// Reclassifies a connection, and the `bytes` received on it so far, as native protocol.
+    pub(crate) fn reclassify_as_native(&mut self, bytes: usize) {
+        self.native_accepted += 1;
+        self.native_connections += 1;
+        self.received[Proto::Resp as usize] -= bytes as u64;
+        self.received[Proto::Native as usize] += bytes as u64;
+    }
+}
+
+/// The counters of one shard as published to other threads.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub struct SharedCounters {
+    /// Client commands, executed or forwarded.
+    pub commands: Gauge,
+    /// Entries in slots led here, including expired entries that are not yet deleted.
+    pub keys: Gauge,
+    /// Bytes requested from the allocator for entries and tables, including followed slots.
+    pub bytes: Gauge,
+    /// Bytes buffered for clients: unread replies and queued commands.
+    pub clients_bytes: Gauge,
+    /// The unread reply bytes of the client that has the most.
+    pub(crate) largest_client_bytes: Gauge,
+    /// The node's memory limit for entries, above which writes are refused; 0 for no limit.
+    pub memory_bytes_max: Gauge,
+    /// 1 if entries are evicted at the limit instead.
+    pub evicts: Gauge,
+    /// Entries that have expired.
+    pub expired: Gauge,
+    /// Entries evicted from slots led here.
+    pub evicted: Gauge,
+    /// Open client connections.
+    pub connections: Gauge,
+    /// Accepted client connections that use the native protocol.
+    pub native_accepted: Gauge,
+    /// Open client connections that use the native protocol.
+    pub native_connections: Gauge,
+    /// Client connections accepted so far.
+    pub accepted: Gauge,
+    /// Clients disconnected because they did not read their replies.
+    pub cut_off: Gauge,
+    /// Commands forwarded to other nodes.
+    pub forwarded: Gauge,
+    /// Commands redirected back to this shard because their slot had migrated.
+    pub bounced: Gauge,
+    /// Links closed because of a fault of the peer.
+    pub link_faults: Gauge,
+    /// Slots that this shard leads.
+    pub slots_led: Gauge,
+    /// Slots that are migrating.
+    pub slots_moving: Gauge,
+    /// Slots that are queued for migration.
+    pub slots_waiting: Gauge,
+    /// Slot migrations from this shard completed so far.
+    pub slots_moved: Gauge,
+    /// Slots led here that have a quorum.
+    pub slots_backed: Gauge,
+    /// Slots of `slots_backed` with fewer live replicas than configured.
+    pub slots_short: Gauge,
+    /// Slots without a quorum that would recover here if the unreachable nodes were removed.
+    pub slots_stranded: Gauge,
+    /// Keys in the slots of `slots_stranded`.
+    pub keys_stranded: Gauge,
+    /// Slots that this shard should lead or hold, and does not yet.
+    pub slots_missing: Gauge,
+    /// Slots of this shard with no known leader.
+    pub slots_unrouted: Gauge,
+    /// Slots whose only replica is on this node.
+    pub slots_sole: Gauge,
+    /// Replicas held by this shard, as leader or not.
+    pub replicas: Gauge,
+    /// Slots that have lost acknowledged writes, or may have, so far.
+    pub slots_lost: Gauge,
+    /// Snapshots sent so far.
+    pub snapshots: Gauge,
+    /// Bytes of snapshots sent so far.
+    pub snapshot_bytes: Gauge,
+    /// Requests to other shards or nodes that await a reply.
+    pub asking: Gauge,
+    /// Key lookups by read commands that found the key.
+    pub hits: Gauge,
+    /// Key lookups by read commands that did not find the key.
+    pub misses: Gauge,
+    /// Bytes received, by [`Proto`].
+    pub received: [Gauge; Proto::ALL.len()],
+    /// Bytes sent, by [`Proto`].
+    pub sent: [Gauge; Proto::ALL.len()],
+    /// Microseconds spent in turns.
+    pub busy: Gauge,
+    /// Turns that reached the threshold of the slow log, with or without commands.
+    pub slow_turns: Gauge,
+    /// Commands by name and result.
+    pub calls: SharedCalls,
+    info: InfoGauges,
+    pub(crate) databases: DatabaseSizes,
+    /// Full rounds of the eviction clock hand over the shard's entries.
+    pub(crate) eviction_rounds: Gauge,
+    /// 1 if eviction has found nothing to evict.
+    pub(crate) eviction_exhausted: Gauge,
+    pub scripts: Arc<ScriptGauges>,
+    pub slowlog: SharedSlowlog,
+    pub wal_writer: WalWriterGauges,
+    pub wal: WalBufferGauges,
+    /// Slots of `slots_short` that are known to lack a complete replica.
+    pub slots_under_replicated: Gauge,
+    /// Slots with a quorum that are followed here, and whose leader is out of reach.
+    pub(crate) slots_leaderless: Gauge,
+    /// Nodes whose replica of a slot led here is incomplete or out of reach.
+    pub followers_behind: PeerList<NodeId>,
+    pub(crate) links: PeerList<LinkState>,
+    /// When the shard last checked its links, in microseconds; it does so every 50 ms.
+    pub(crate) links_checked: Gauge,
+    /// How long commands took, by [`Path`].
+    pub durations: [SharedDurations; Path::ALL.len()],
+}
+
+impl SharedCounters {
+    /// The size of a database other than the first, in the slots that these shards lead.
+    pub fn size_led(shared: &[Self], database: Database) -> Size {
+        let sizes = || shared.iter().map(|shared| shared.databases.led(database));
+        Size {
+            entries: sizes().map(|size| size.entries).sum(),
+            bytes: sizes().map(|size| size.bytes).sum(),
+        }
+    }
+
+    /// Bytes in these shards that can never be evicted.
+    pub fn unevictable_bytes(shared: &[Self]) -> usize {
+        shared.iter().map(|shared| shared.databases.unevictable_bytes()).sum()
+    }
+
+    /// The approximate size of a checkpoint of all slots; `None` until all shards have replayed the
+    /// WAL.
+    pub fn checkpoint_bytes(all: &[Self]) -> Option<u64> {
+        all.iter().map(|shared| shared.wal.held_bytes()).sum()
+    }
+
+    /// The worst disk fault that any shard reports; 0 if there is none.
+    pub fn disk_fault(shared: &[Self]) -> u64 {
+        shared.iter().map(|shared| shared.wal.fault.get()).max().unwrap_or(0)
+    }
+
+    /// Allocates the id of a new client, greater than all earlier ids.
+    pub(crate) fn next_client_id(shared: &[Self]) -> u64 {
+        shared.first().map_or(0, |first| first.info.count_client()) + 1
+    }
+
+    /// Publishes the number of client connections rejected so far.
+    pub fn publish_rejected(shared: &[Self], rejected: u64) {
+        if let Some(first) = shared.first() {
+            first.info().rejected.set(rejected);
+        }
+    }
+
+    /// Bytes received from clients, and sent to them.
+    pub(crate) fn client_bytes(&self) -> [u64; 2] {
+        let of = |bytes: &[Gauge]| {
+            bytes[Proto::Resp as usize].get() + bytes[Proto::Native as usize].get()
+        };
+        [of(&self.received), of(&self.sent)]
+    }
+
+    pub(crate) fn info(&self) -> &InfoGauges {
+        &self.info
+    }
+
+    #[expect(clippy::inline_always, reason = "a call costs every turn some instructions")]
+    #[inline(always)]
+    pub(crate) fn publish(&self, counters: &Counters) {
+        self.commands.set(counters.commands);
+        self.publish_sizes(counters);
+        self.accepted.set(counters.accepted);
+        self.cut_off.set(counters.slow_clients_closed);
+        self.forwarded.set(counters.forwarded);
+        self.bounced.set(counters.redirected);
+        self.link_faults.set(counters.link_faults);
+        self.slots_led.set(counters.slots_led);
+        self.slots_lost.set(counters.slots_lost);
+        self.slots_moved.set(counters.migrations);
+        self.snapshots.set(counters.snapshots);
+        self.snapshot_bytes.set(counters.snapshot_bytes);
+        self.connections.set(counters.connections);
+        self.native_accepted.set(counters.native_accepted);
+        self.native_connections.set(counters.native_connections);
+    }
+
+    /// Publishes the counters that a write changes: a client may query them right after its reply.
+    #[inline]
+    pub(crate) fn publish_sizes(&self, counters: &Counters) {
+        self.keys.set(counters.tally.led() as u64);
+        self.bytes.set(counters.tally.bytes() as u64);
+        self.expired.set(counters.expired);
+    }
+
+    /// Publishes the remaining counters. There are many, so this is done only periodically.
+    pub(crate) fn publish_rest(&self, counters: &Counters) {
+        self.hits.set(counters.lookups.hits);
+        self.misses.set(counters.lookups.misses);
+        self.evicted.set(counters.evicted);
+        for proto in Proto::ALL {
+            self.received[proto as usize].set(counters.received[proto as usize]);
+            self.sent[proto as usize].set(counters.sent[proto as usize]);
+        }
+        self.busy.set(counters.busy);
+        self.slow_turns.set(counters.slow_turns);
+        self.calls.publish(&counters.calls);
+        for (shared, durations) in self.durations.iter().zip(&counters.durations) {
+            shared.publish(durations);
+        }
+    }
+}

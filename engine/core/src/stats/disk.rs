@@ -1,0 +1,63 @@
+//! WAL metrics, published to other threads.
+
+use super::durations::SharedDurations;
+use super::gauge::Gauge;
+
+/// The metrics of the WAL thread. They are stored with the counters of the first shard.
+#[derive(Debug, Default)]
+pub struct WalWriterGauges {
+    pub bytes: Gauge,
+    /// The size of the WAL at startup, and how much of it has been read.
+    pub bytes_to_read: Gauge,
+    pub bytes_read: Gauge,
+    pub free_bytes: Gauge,
+    pub change_bytes: Gauge,
+    pub checkpoint_bytes: Gauge,
+    /// 1 while a WAL rewrite is in progress.
+    pub rewriting: Gauge,
+    pub failures: Gauge,
+    pub syncs: SharedDurations,
+}
+
+impl WalWriterGauges {
+    /// The progress of WAL replay, from 0 to 1.
+    pub fn read_ratio(&self) -> f64 {
+        match self.bytes_to_read.get() {
+            0 => 1.0,
+            all => self.bytes_read.get() as f64 / all as f64,
+        }
+    }
+}
+
+/// The metrics of one shard's WAL buffer.
+#[derive(Debug, Default)]
+pub struct WalBufferGauges {
+    /// The number of the disk fault; 0 if there is none.
+    pub(crate) fault: Gauge,
+    /// Age of the oldest change that is not yet durable.
+    pub lag_micros: Gauge,
+    /// The recent peak of unsynced bytes: their memory returns to the kernel only slowly.
+    pub(crate) backlog_bytes: Gauge,
+    /// The Unix time in milliseconds up to which all changes are durable.
+    pub(crate) durable_until: Gauge,
+    /// 1 while writes wait for the disk (backpressure), and the number of times that began.
+    pub(crate) delays_writes: Gauge,
+    pub(crate) delays: Gauge,
+    /// The number of inactive replicas.
+    pub(crate) inactive_replicas: Gauge,
+    /// The size of all the shard's replicas plus one; zero until the WAL is replayed.
+    held: Gauge,
+}
+
+impl WalBufferGauges {
+    #[inline]
+    pub(crate) fn publish_held(&self, bytes: usize, inactive_replicas: usize) {
+        self.held.set(bytes as u64 + 1);
+        self.inactive_replicas.set(inactive_replicas as u64);
+    }
+
+    /// The size of all the shard's replicas; `None` until the WAL is replayed.
+    pub(super) fn held_bytes(&self) -> Option<u64> {
+        self.held.get().checked_sub(1)
+    }
+}

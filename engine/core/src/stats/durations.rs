@@ -1,0 +1,106 @@
+//! Histograms of command latency, updated by a shard and published to all threads.
+
+use std::array::from_fn;
+
+use super::gauge::Gauge;
+
+/// Inclusive upper bounds of the buckets, in microseconds. One unbounded bucket follows. Commands
+/// take microseconds, and 5 s is the longest wait for a reply.
+pub const BOUNDS_MICROSECONDS: [u64; 16] = [
+    10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000,
+    1_000_000, 5_000_000,
+];
+
+/// The number of buckets, including the unbounded one.
+pub(super) const BUCKETS: usize = BOUNDS_MICROSECONDS.len() + 1;
+
+/// Where a command was executed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Path {
+    /// By the shard that owns the connection.
+    Local,
+    /// By another shard of the node.
+    Sibling,
+    /// By another node.
+    Forwarded,
+    /// By several slots or shards (scatter-gather), whose replies were merged.
+    Gathered,
+}
+
+impl Path {
+    /// All paths.
+    pub const ALL: [Self; 4] = [Self::Local, Self::Sibling, Self::Forwarded, Self::Gathered];
+
+    /// The label in the metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Sibling => "sibling",
+            Self::Forwarded => "forwarded",
+            Self::Gathered => "gathered",
+        }
+    }
+}
+
+/// A latency histogram for one path.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Durations {
+    counts: [u64; BUCKETS],
+    microseconds: u64,
+}
+
+impl Durations {
+    /// Adds `commands` commands that took `took` microseconds each.
+    #[inline]
+    pub fn add(&mut self, took: u64, commands: u64) {
+        // A linear search, since nearly all durations are short.
+        let bucket = BOUNDS_MICROSECONDS.iter().position(|bound| took <= *bound);
+        self.counts[bucket.unwrap_or(BUCKETS - 1)] += commands;
+        self.microseconds += took * commands;
+    }
+}
+
+/// A latency histogram as published to other threads.
+#[derive(Debug, Default)]
+pub struct SharedDurations {
+    counts: [Gauge; BUCKETS],
+    microseconds: Gauge,
+}
+
+impl SharedDurations {
+    /// The count of each bucket, not cumulative, with the unbounded bucket last.
+    pub fn counts(&self) -> [u64; BUCKETS] {
+        from_fn(|bucket| self.counts[bucket].get())
+    }
+
+    /// The sum of all durations.
+    pub fn microseconds(&self) -> u64 {
+        self.microseconds.get()
+    }
+
+    pub fn publish(&self, durations: &Durations) {
+        for (gauge, count) in self.counts.iter().zip(durations.counts) {
+            gauge.set(count);
+        }
+        self.microseconds.set(durations.microseconds);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_counts_in_the_first_bucket_that_includes_it() {
+        let mut durations = Durations::default();
+        for (microseconds, commands) in [(0, 1), (10, 1), (11, 5), (5_000_000, 1), (5_000_001, 2)] {
+            durations.add(microseconds, commands);
+        }
+        let shared = SharedDurations::default();
+        shared.publish(&durations);
+        let counts = shared.counts();
+        assert_eq!((counts[0], counts[1], counts[15], counts[16]), (2, 5, 1, 2));
+        assert_eq!(counts.iter().sum::<u64>(), 10);
+        assert_eq!(shared.microseconds(), 10 + 55 + 5_000_000 + 10_000_002);
+    }
+}

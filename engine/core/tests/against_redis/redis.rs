@@ -1,0 +1,98 @@
+//! Redis' side of the comparison: a redis-server process and a connection to it.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use piccolo_resp::{Reply, value};
+use piccolo_schema::time::UnixMillis;
+
+use crate::Words;
+
+/// A private redis-server, killed on drop.
+pub(crate) struct Redis {
+    process: Child,
+    folder: PathBuf,
+}
+
+impl Redis {
+    pub(crate) fn start(name: &str) -> Self {
+        let folder = std::env::temp_dir().join(format!("piccolo-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).expect("the folder for temporary files is writable");
+        let process = Command::new("redis-server")
+            .args(["--databases", "32"])
+            .args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"])
+            .arg(folder.join("socket"))
+            // SORT with ALPHA depends on the locale.
+            .env("LC_ALL", "C")
+            .current_dir(&folder)
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("redis-server 7 is installed (Debian: apt-get install redis-server)");
+        let mut redis = Self { process, folder };
+        let output = redis.process.stdout.take().expect("its output is piped");
+        let ready = BufReader::new(output).lines().map_while(Result::ok).any(|line| {
+            line.contains("accept connections at") || line.contains("connections unix")
+        });
+        assert!(ready, "redis-server ended before it was ready");
+        redis
+    }
+
+    pub(crate) fn connect(&self) -> Connection {
+        let socket = UnixStream::connect(self.folder.join("socket")).expect("redis-server listens");
+        Connection { socket }
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        self.process.kill().expect("it still runs");
+        self.process.wait().expect("it was killed");
+        std::fs::remove_dir_all(&self.folder).expect("the folder is ours");
+    }
+}
+
+pub(crate) struct Connection {
+    socket: UnixStream,
+}
+
+impl Connection {
+    pub(crate) fn send(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
+        self.socket.write_all(&encoded(words)).expect("redis-server reads");
+        let (mut reply, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
+        while value::skip(&reply).expect("redis-server replies") != Some(reply.len()) {
+            let bytes = self.socket.read(&mut chunk).expect("redis-server replies");
+            assert!(bytes > 0, "redis-server closed the connection");
+            reply.extend_from_slice(&chunk[..bytes]);
+        }
+        reply
+    }
+
+    pub(crate) fn send_line(&mut self, line: &str) -> Vec<u8> {
+        self.send(&words(line.split(' ')))
+    }
+
+    /// The server's time.
+    pub(crate) fn now(&mut self) -> UnixMillis {
+        let reply = self.send_line("TIME");
+        let seconds = value::array_items(&reply).and_then(|mut items| value::bulk(items.next()?));
+        let text = String::from_utf8_lossy(seconds.expect("TIME starts with seconds")).into_owned();
+        UnixMillis(text.parse::<u64>().expect("a number") * 1000)
+    }
+}
+
+/// Builds a command in the form that both sides accept.
+pub(crate) fn words<'a>(words: impl IntoIterator<Item = &'a str>) -> Words {
+    words.into_iter().map(|word| word.as_bytes().to_vec()).collect()
+}
+
+pub(crate) fn encoded(words: &[Vec<u8>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut reply = Reply::new(&mut bytes, false);
+    reply.array(words.len());
+    for word in words {
+        reply.bulk(word);
+    }
+    bytes
+}

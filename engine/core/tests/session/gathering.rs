@@ -1,0 +1,149 @@
+//! Tests of cross-slot commands on collections, and other cases where collections differ from
+//! Redis.
+
+use std::sync::Arc;
+
+use piccolo_core::shard::{Control, ListenerKind, Members, PeerView};
+use piccolo_schema::ids::NodeId;
+
+use crate::{Node, send};
+
+const TRANSFER_TOO_LARGE: &str = "-CROSSSLOT More than 250000 elements or 16 MiB would be";
+
+impl Node {
+    /// Adds `count` members of 1 MiB each to a set.
+    fn fill(&mut self, key: &str, count: usize) {
+        let script = format!(
+            "local pad = string.rep('x', 2^20) \
+             for i = 1, {count} do redis.call('sadd', KEYS[1], i .. pad) end"
+        );
+        assert_eq!(self.send(&format!("EVAL \"{script}\" 1 {key}\n")).0, "$-1\n");
+    }
+}
+
+#[test]
+fn a_pipeline_and_a_transaction_keep_their_order() {
+    let lines = "SADD a 1\nSADD b 2\nSUNIONSTORE d a b\nSADD a 3\nSMEMBERS d\n";
+    let replies = ":1\n:1\n:2\n:1\n*2\n$1\n1\n$1\n2\n";
+    assert_eq!(send(lines).0, replies);
+    let queued = "+QUEUED\n".repeat(5);
+    assert_eq!(send(&format!("MULTI\n{lines}EXEC\n")).0, format!("+OK\n{queued}*5\n{replies}"));
+}
+
+#[test]
+fn one_source_may_exceed_the_transfer_limit_and_two_may_not() {
+    let mut node = Node::new(None);
+    node.send("SADD few 1 2\nSADD a 1\nSADD b 1\nSET d old\n");
+    for key in ["a", "b"] {
+        node.fill(key, 17);
+        let lines =
+            format!("SINTER few {key}\nSINTERSTORE {{few}}d {key} few\nZDIFF 2 few {key}\n");
+        assert_eq!(node.send(&lines).0, "*1\n$1\n1\n:1\n*1\n$1\n2\n");
+    }
+    for line in ["SINTER a b", "SUNIONSTORE d a", "SINTERSTORE few few a", "SORT a ALPHA STORE d"] {
+        let (replies, _) = node.send(&format!("{line}\nGET d\nSCARD few\n"));
+        assert!(
+            replies.starts_with(TRANSFER_TOO_LARGE) && replies.contains("{hashtag}"),
+            "{line}: {replies}"
+        );
+        assert!(replies.ends_with("$3\nold\n:2\n"), "{line}: {replies}");
+    }
+    assert_eq!(node.send("SUNIONSTORE a a few\nSUNIONSTORE {a}d a\n").0, ":19\n:19\n");
+}
+
+#[test]
+fn sources_that_together_exceed_the_transfer_limit_are_refused() {
+    let mut node = Node::new(None);
+    for key in ["a", "b", "c", "d"] {
+        node.fill(key, 6);
+    }
+    assert_eq!(node.send("SINTERCARD 5 a b c b c\n").0, ":6\n");
+    assert!(node.send("SINTERCARD 4 a b c d\n").0.starts_with(TRANSFER_TOO_LARGE));
+    for key in ["a", "b", "c"] {
+        node.fill(key, 12);
+        assert_eq!(node.send("SINTERCARD 3 a b c\n").0, ":6\n", "the heaviest, {key}, stays");
+        node.send(&format!("SUNIONSTORE {key} d\n"));
+    }
+}
+
+#[test]
+fn an_expired_source_is_empty_and_the_destination_loses_its_ttl() {
+    let mut node = Node::new(None);
+    node.send(
+        "SADD a 1\nSADD b 2\nSADD c 3\nPEXPIRE a 5\nPEXPIRE b 5\nSET d 1 EX 9\nSET {c}3 x PX 5\n",
+    );
+    node.now.wall.0 += 5;
+    node.wait(0);
+    assert_eq!(node.send("SORT c GET {c}*\nSUNIONSTORE d a b c\nTTL d\n").0, "*1\n$-1\n:1\n:-1\n");
+}
+
+#[test]
+fn the_patterns_of_sort_stay_in_the_slot() {
+    let sorted = |select: u8, pattern: &str| {
+        let [one, two] = ["1", "2"].map(|element| pattern.replace('*', element));
+        send(&format!("SELECT {select}\nRPUSH l 1 2\nMSET {one} 9 {two} 8\nSORT l BY {pattern}\n"))
+            .0
+    };
+    for (select, pattern) in [(16, "w*"), (0, "{l}w*"), (0, "w*{l}")] {
+        assert!(sorted(select, pattern).ends_with("*2\n$1\n2\n$1\n1\n"), "{pattern}");
+    }
+    for pattern in ["w*", "{m}w*", "{l*}"] {
+        assert!(sorted(0, pattern).contains("-CROSSSLOT A BY or GET pattern"), "{pattern}");
+    }
+    assert!(send("SORT none GET w*\n").0.starts_with("-CROSSSLOT"));
+    assert!(send("RPUSH l {m}\nSORT l ALPHA GET *{l}\n").0.contains("-CROSSSLOT"));
+}
+
+#[test]
+fn sort_does_not_repeat_a_long_value_without_end() {
+    let lines = format!("SETRANGE {{l}}1 1048576 x\nRPUSH l{}\n", " 1".repeat(64));
+    let (replies, _) = send(&format!("{lines}SORT l GET {{l}}* STORE l\nLINDEX l 0\n"));
+    assert!(replies.ends_with("request fewer elements with LIMIT\n$1\n1\n"), "{replies}");
+}
+
+#[test]
+fn scripts_and_the_cluster_port_check_the_slots_of_movable_keys() {
+    let mut node = Node::new(None);
+    let client = node.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Cluster);
+    for cross_slot_line in
+        ["ZUNION 2 a b", "ZDIFFSTORE b 1 a", "LMPOP 2 a b LEFT", "SORT a STORE b"]
+    {
+        for (line, is_refused) in
+            [(cross_slot_line, true), (&cross_slot_line.replace('b', "{a}b"), false)]
+        {
+            let (replies, _) = node.send_as(client, &format!("{line}\n"));
+            assert_eq!(replies.starts_with("-CROSSSLOT"), is_refused, "{line}: {replies}");
+            let (replies, _) =
+                node.send(&format!("EVAL return(redis.call(unpack(ARGV))) 1 a {line}\n"));
+            assert_eq!(replies.starts_with('-'), is_refused, "{line}: {replies}");
+        }
+    }
+}
+
+#[test]
+fn the_key_length_limit_applies_to_movable_keys() {
+    let (replies, _) =
+        send(&format!("*4\n$5\nZDIFF\n$1\n2\n$1\na\n$65537\n{}\n", "k".repeat(65537)));
+    assert_eq!(replies, "-ERR key of 65537 bytes exceeds the limit of 65536\n");
+}
+
+#[test]
+fn with_an_old_version_in_the_cluster_a_transaction_on_collections_is_discarded() {
+    let mut node = Node::new(None);
+    node.send("SADD s 1\nMULTI\nSET a 1\nSADD b 1\n");
+    let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
+    node.shard.control(Control::Members(Arc::new(Members { peers, ..Members::default() })));
+    for line in ["EXEC", "SUNIONSTORE a s b", "SORT s STORE {s}a"] {
+        assert!(node.send(&format!("{line}\n")).0.contains("upgrade every node first"), "{line}");
+    }
+    assert_eq!(node.send("DBSIZE\nSUNION b s\n").0, ":1\n*1\n$1\n1\n");
+}
+
+#[test]
+fn listpack_settings_are_accepted_but_keep_their_fixed_values() {
+    let name = "hash-max-listpack-value";
+    let (replies, _) =
+        send(&format!("CONFIG SET {name} 1kb list-max-ziplist-size -2\nCONFIG GET {name}\n"));
+    assert_eq!(replies, format!("+OK\n*2\n$23\n{name}\n$4\n4096\n"));
+    assert!(send(&format!("CONFIG SET {name} x\n")).0.starts_with("-ERR CONFIG SET failed"));
+}

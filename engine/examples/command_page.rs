@@ -1,8 +1,0 @@
-//! Prints the guide's command reference: `cargo run -p piccolo-engine --example command_page`.
-//! Append `> docs/guide/commands.md` to update the page.
-
-use std::io::Write as _;
-
-fn main() -> std::io::Result<()> {
-    std::io::stdout().write_all(piccolo_engine::command::page::page().as_bytes())
-}

@@ -1,0 +1,24 @@
+//! A streaming reader for the RDB files of Redis and Valkey. It holds one string in memory at a
+//! time.
+//!
+//! [`Reader`] yields the records. `header` detects the format, `input` reads lengths and strings,
+//! `elements` and `packed` decode collections, and `layout` knows enough about the other types to
+//! skip them. Nothing here opens a file.
+#![forbid(unsafe_code)]
+
+mod crc64;
+mod elements;
+mod error;
+mod header;
+mod input;
+mod layout;
+mod lzf;
+mod packed;
+mod reader;
+
+pub use elements::Element;
+pub use error::RdbError;
+pub use reader::{Content, Entry, Reader, Record};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,398 @@
+//! The global allocator: mimalloc, except that large allocations get their own `mmap`, in huge
+//! pages.
+//!
+//! Twenty clients that each send a 64 MiB value need twenty buffers of that size, which are mostly
+//! still empty. mimalloc would reuse memory that is already resident: 1.2 GiB more than needed. A
+//! new mapping costs only the pages written to, and is returned to the kernel soon after it is
+//! freed.
+#![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
+
+mod spares;
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::c_void;
+use std::ptr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use mimalloc::MiMalloc;
+use rustix::mm::{Advice, MapFlags, MremapFlags, ProtFlags};
+use rustix::mm::{madvise, mmap_anonymous, mremap, munmap};
+
+use spares::{Mapping, Spares};
+
+/// Allocations of at least this size get their own mapping: from four huge pages on, they are
+/// faster to fill and free than small pages. 64 MiB take 22 ms instead of 74 ms.
+const MAPPED_BYTES_MIN: usize = 8 << 20;
+
+/// The alignment of every mapping: the smallest page size.
+const ALIGN_MAX: usize = 4096;
+
+/// The size of a huge page.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+/// Mappings are rounded up to a multiple of this: the largest base page size.
+const PAGE_BYTES_MAX: usize = 64 << 10;
+
+/// The allocator that a program declares as its `#[global_allocator]`.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Allocator;
+
+unsafe extern "C" {
+    /// Part of mimalloc, but not exposed by its crate.
+    safe fn mi_collect(force: bool);
+
+    /// Also part of mimalloc. Reads how many blocks of a page are in use, which another thread may
+    /// be changing. A null heap means any heap.
+    fn mi_unsafe_heap_page_is_under_utilized(
+        heap: *const c_void,
+        start: *const c_void,
+        percent: usize,
+    ) -> bool;
+}
+
+/// A mimalloc page is sparse if less than this percentage of its blocks is in use.
+const USED_PERCENT_MIN: usize = 80;
+
+/// Returns this thread's freed memory to the kernel. On its own, mimalloc does so only during later
+/// allocations and frees, which may never come.
+pub fn release_free_memory() {
+    mi_collect(true);
+}
+
+/// Unmaps spare mappings that were not reused in time. Call several times a second.
+pub fn age_spares() {
+    let old = spares().age();
+    for Mapping { address, bytes } in old.into_iter().flatten() {
+        // SAFETY: a spare is a mapping of that length, and removing it gives exclusive ownership.
+        unsafe { unmap(ptr::with_exposed_provenance_mut(address), bytes) };
+    }
+}
+
+fn spares() -> MutexGuard<'static, Spares> {
+    static SPARES: Mutex<Spares> = Mutex::new(Spares::NONE);
+    SPARES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether an allocation is worth moving for defragmentation: its page is mostly empty, and new
+/// allocations of its size go to another page.
+pub fn is_sparse(start: *const u8) -> bool {
+    // mimalloc knows no block of `malloc`. Moving them all lets valgrind check the move.
+    #[cfg(test)]
+    if memcheck::is_enabled() {
+        return true;
+    }
+    // SAFETY: mimalloc looks the address up, and finds nothing if it does not own it. If another
+    // thread allocates in the page meanwhile, the answer may be wrong. That is harmless: the caller
+    // moves an entry needlessly, or later.
+    unsafe { mi_unsafe_heap_page_is_under_utilized(ptr::null(), start.cast(), USED_PERCENT_MIN) }
+}
+
+fn is_mapped(bytes: usize, layout: Layout) -> bool {
+    bytes >= MAPPED_BYTES_MIN && layout.align() <= ALIGN_MAX
+}
+
+/// The size of the mapping for an allocation of `bytes`.
+fn mapped_bytes(bytes: usize) -> usize {
+    bytes.next_multiple_of(PAGE_BYTES_MAX)
+}
+
+/// A spare mapping, not zeroed, trimmed to the size that [`map`] would give; or else a new one.
+#[cold]
+fn reuse_or_map(bytes: usize) -> *mut u8 {
+    let bytes = mapped_bytes(bytes);
+    let spare = spares().take(bytes);
+    let Some(spare) = spare else { return map(bytes) };
+    let start = ptr::with_exposed_provenance_mut::<c_void>(spare.address);
+    if spare.bytes > bytes {
+        // SAFETY: the tail after the requested bytes is page-aligned and unused.
+        unsafe { unmap(start.byte_add(bytes), spare.bytes - bytes) };
+    }
+    start.cast()
+}
+
+/// A new zeroed mapping; null if the kernel is out of memory.
+#[cold]
+fn map(bytes: usize) -> *mut u8 {
+    let bytes = mapped_bytes(bytes);
+    // The kernel aligns a mapping to a huge page only if its length is a multiple of one. Otherwise
+    // both ends would use small pages: up to 500 page faults, which cost more than the copy itself.
+    let aligned_bytes = bytes.next_multiple_of(HUGE_PAGE_BYTES);
+    let protection = ProtFlags::READ | ProtFlags::WRITE;
+    // SAFETY: the kernel chooses an unused address.
+    let mapped =
+        unsafe { mmap_anonymous(ptr::null_mut(), aligned_bytes, protection, MapFlags::PRIVATE) };
+    let Ok(start) = mapped else { return ptr::null_mut() };
+    if aligned_bytes > bytes {
+        // SAFETY: the tail after the requested bytes is page-aligned and unused.
+        unsafe { unmap(start.byte_add(bytes), aligned_bytes - bytes) };
+    }
+    // SAFETY: the mapping is new and has this length. The advice does not change its contents.
+    let huge = unsafe { madvise(start, bytes, Advice::LinuxHugepage) };
+    // Without huge pages, small pages work too.
+    huge.map_or(start, |()| start).cast()
+}
+
+// SAFETY: the layout alone decides which allocator owns an allocation, so it is freed where it came
+// from. A mapping has at least the requested size, is page-aligned, and is exclusively the caller's
+// until it is freed. Nothing here panics.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if is_mapped(layout.size(), layout) {
+            return reuse_or_map(layout.size());
+        }
+        // SAFETY: same contract.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if is_mapped(layout.size(), layout) {
+            return map(layout.size());
+        }
+        // SAFETY: as above.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
+        if is_mapped(layout.size(), layout) {
+            // SAFETY: it came from `map` with the same layout, and the caller no longer uses it.
+            unsafe { keep_or_unmap(start.cast(), layout.size()) }
+        } else {
+            // SAFETY: as above; it came from mimalloc, with the same layout.
+            unsafe { MiMalloc.dealloc(start, layout) }
+        }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        match (is_mapped(layout.size(), layout), is_mapped(bytes, layout)) {
+            // SAFETY: as above; it came from mimalloc, with the same layout.
+            (false, false) => unsafe { MiMalloc.realloc(start, layout, bytes) },
+            // SAFETY: it came from `map` with the same layout.
+            (true, true) => unsafe { remap(start.cast(), layout.size(), bytes) },
+            // SAFETY: same contract.
+            _ => unsafe { self.realloc_by_copy(start, layout, bytes) },
+        }
+    }
+}
+
+impl Allocator {
+    /// # Safety
+    ///
+    /// As for [`GlobalAlloc::realloc`].
+    #[cold]
+    unsafe fn realloc_by_copy(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        // SAFETY: the caller guarantees that `bytes` is not zero and is a valid size for this
+        // alignment.
+        let new = unsafe { self.alloc(Layout::from_size_align_unchecked(bytes, layout.align())) };
+        if !new.is_null() {
+            // SAFETY: both allocations have this many bytes, and the new one is not aliased. The
+            // old one came from this allocator with this layout, and is not used again.
+            unsafe {
+                new.copy_from_nonoverlapping(start, layout.size().min(bytes));
+                self.dealloc(start, layout);
+            }
+        }
+        new
+    }
+}
+
+/// Keeps a freed mapping as a spare, or unmaps it.
+///
+/// # Safety
+///
+/// As for [`unmap`].
+#[cold]
+unsafe fn keep_or_unmap(start: *mut c_void, bytes: usize) {
+    let mapping = Mapping { address: start.expose_provenance(), bytes: mapped_bytes(bytes) };
+    if !spares().keep(mapping) {
+        // SAFETY: same contract.
+        unsafe { unmap(start, bytes) };
+    }
+}
+
+/// Returns a mapping to the kernel.
+///
+/// # Safety
+///
+/// `start` came from [`map`] with this length, and is not used again.
+#[cold]
+unsafe fn unmap(start: *mut c_void, bytes: usize) {
+    // SAFETY: the mapping has this length and is unused.
+    let done = unsafe { munmap(start, mapped_bytes(bytes)) };
+    // This fails only if the kernel cannot record the resulting hole. The mapping then leaks.
+    done.unwrap_or_default();
+}
+
+/// Resizes a mapping without copying, at another address if necessary.
+///
+/// # Safety
+///
+/// `start` came from [`map`] with length `old`, and is not used again unless the result is null.
+#[cold]
+unsafe fn remap(start: *mut c_void, old: usize, new: usize) -> *mut u8 {
+    // SAFETY: the mapping has this length, and the caller owns it.
+    let moved =
+        unsafe { mremap(start, mapped_bytes(old), mapped_bytes(new), MremapFlags::MAYMOVE) };
+    moved.map_or(ptr::null_mut(), <*mut c_void>::cast)
+}
+
+/// Valgrind cannot see mimalloc's blocks, so `tests/valgrind/run` switches unit tests to `malloc`.
+/// The switch is made at run time, which saves a second build of this crate.
+#[cfg(test)]
+pub(crate) mod memcheck {
+    use std::alloc::{GlobalAlloc, Layout, System};
+    use std::ffi::c_char;
+    use std::sync::LazyLock;
+
+    unsafe extern "C" {
+        /// Unlike `std::env::var_os`, it does not allocate.
+        fn getenv(name: *const c_char) -> *const c_char;
+    }
+
+    /// Whether `PICCOLO_MEMCHECK` was set at the first allocation of the process.
+    pub(crate) fn is_enabled() -> bool {
+        static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| {
+            // SAFETY: the name ends in a zero, and no test changes the environment.
+            !unsafe { getenv(c"PICCOLO_MEMCHECK".as_ptr()) }.is_null()
+        });
+        *IS_ENABLED
+    }
+
+    fn chosen() -> &'static dyn GlobalAlloc {
+        if is_enabled() { &System } else { &super::Allocator }
+    }
+
+    /// [`super::Allocator`], or `malloc` with exact sizes if [`is_enabled`].
+    pub(crate) struct TestAllocator;
+
+    // SAFETY: all calls of a process go to the same allocator, with their arguments unchanged.
+    unsafe impl GlobalAlloc for TestAllocator {
+        unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+            // SAFETY: same contract.
+            unsafe { chosen().alloc(layout) }
+        }
+
+        unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+            // SAFETY: same contract.
+            unsafe { chosen().alloc_zeroed(layout) }
+        }
+
+        unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
+            // SAFETY: same contract.
+            unsafe { chosen().dealloc(start, layout) }
+        }
+
+        unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+            // SAFETY: same contract.
+            unsafe { chosen().realloc(start, layout, bytes) }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Distance between the bytes that are written and checked: one per page, at varying offsets.
+    const STRIDE: usize = 4099;
+
+    /// An allocation and the pattern that it should contain.
+    struct Allocation {
+        start: *mut u8,
+        layout: Layout,
+        fill: u8,
+    }
+
+    impl Allocation {
+        fn new(bytes: usize, fill: u8, zeroed: bool) -> Self {
+            let layout = Layout::from_size_align(bytes, 8).unwrap();
+            // SAFETY: the size is not zero.
+            let start = unsafe {
+                if zeroed { Allocator.alloc_zeroed(layout) } else { Allocator.alloc(layout) }
+            };
+            assert!(!start.is_null() && start.addr().is_multiple_of(8));
+            let mut allocation = Self { start, layout, fill: 0 };
+            if zeroed {
+                allocation.check();
+            }
+            allocation.fill(fill);
+            allocation
+        }
+
+        fn offsets(&self) -> impl Iterator<Item = usize> + use<> {
+            let last = self.layout.size() - 1;
+            (0..last).step_by(STRIDE).chain([last])
+        }
+
+        fn fill(&mut self, fill: u8) {
+            self.fill = fill;
+            for offset in self.offsets() {
+                // SAFETY: the offset is within the allocation.
+                unsafe { self.start.add(offset).write(fill ^ offset as u8) };
+            }
+        }
+
+        fn check(&self) {
+            for offset in self.offsets() {
+                // SAFETY: the offset is within the allocation, and was written or zeroed.
+                let found = unsafe { self.start.add(offset).read() };
+                let wanted = if self.fill == 0 { 0 } else { self.fill ^ offset as u8 };
+                assert_eq!(found, wanted, "at {offset} of {}", self.layout.size());
+            }
+        }
+
+        fn resize(&mut self, bytes: usize) {
+            let kept = self.layout.size().min(bytes);
+            // SAFETY: the allocation came from this allocator with this layout.
+            self.start = unsafe { Allocator.realloc(self.start, self.layout, bytes) };
+            assert!(!self.start.is_null());
+            self.layout = Layout::from_size_align(bytes, 8).unwrap();
+            for offset in (0..kept - 1).step_by(STRIDE) {
+                // SAFETY: the offset is within the allocation, and was written before the move.
+                let found = unsafe { self.start.add(offset).read() };
+                assert_eq!(found, self.fill ^ offset as u8, "at {offset} of {kept}");
+            }
+            self.fill(self.fill);
+        }
+    }
+
+    impl Drop for Allocation {
+        fn drop(&mut self) {
+            // SAFETY: the allocation came from this allocator with this layout.
+            unsafe { Allocator.dealloc(self.start, self.layout) };
+        }
+    }
+
+    fn bytes() -> impl Strategy<Value = usize> {
+        let large = MAPPED_BYTES_MIN;
+        prop_oneof![1_usize..10_000, large - 5_000..large + 5_000, large..3 * large]
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        /// Each allocation keeps its contents, whatever happens to the others.
+        #[test]
+        fn allocations_of_all_sizes_keep_their_contents(
+            steps in prop::collection::vec((0_usize..4, bytes(), 1_u8.., 0_u8..4), 1..30),
+        ) {
+            let mut allocations: [Option<Allocation>; 4] = [const { None }; 4];
+            for (index, bytes, fill, kind) in steps {
+                match (&mut allocations[index], kind) {
+                    (Some(allocation), 0 | 1) => allocation.resize(bytes),
+                    (Some(_), 2) => allocations[index] = None,
+                    (allocation, _) => *allocation = Some(Allocation::new(bytes, fill, kind == 3)),
+                }
+                age_spares();
+                for allocation in allocations.iter().flatten() {
+                    allocation.check();
+                }
+            }
+        }
+    }
+}

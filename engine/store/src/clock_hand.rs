@@ -1,0 +1,295 @@
+//! Selects entries for eviction with the CLOCK algorithm, an approximation of LRU.
+//!
+//! The clock hand passes over the entries in hash order, table after table. It decrements each
+//! non-zero use count, and selects the entries whose count is zero. So eviction needs no separate
+//! data structure, and a use costs at most one write.
+
+use std::ops::Range;
+
+use piccolo_schema::time::UnixMillis;
+
+use super::raw::Handle;
+use super::{KeyHasher, Policy, SlotTable};
+
+/// `volatile-ttl` samples this many entries with a TTL, and evicts the one that expires first.
+const TTL_SAMPLE_SIZE: u32 = 16;
+
+/// The position of the clock hand in a table, and its current `volatile-ttl` sample.
+#[derive(Debug, Default)]
+pub struct ClockHand {
+    cursor: u64,
+    /// The entry of the current sample that expires first.
+    earliest: Option<TtlCandidate>,
+    sampled: u32,
+    group: Vec<usize>,
+}
+
+#[derive(Debug)]
+struct TtlCandidate {
+    table: usize,
+    hash: u64,
+    expiry: UnixMillis,
+    bytes: usize,
+    key: Vec<u8>,
+}
+
+/// Entries to be evicted.
+#[derive(Debug, Default)]
+pub struct Victims {
+    /// The total size of the entries.
+    pub bytes: usize,
+    keys: Vec<u8>,
+    /// For each victim: its table, its hash and the range of its key in `keys`.
+    found: Vec<(usize, u64, Range<usize>)>,
+}
+
+impl Victims {
+    /// Whether there are no victims.
+    pub fn is_empty(&self) -> bool {
+        self.found.is_empty()
+    }
+
+    /// The victims grouped by table: the table's number, and the hash and key of each victim.
+    pub fn by_table(&self) -> impl Iterator<Item = (usize, impl Iterator<Item = (u64, &[u8])>)> {
+        self.found.chunk_by(|one, next| one.0 == next.0).map(|found| {
+            let victim_keys = found.iter().map(|(_, hash, key)| (*hash, &self.keys[key.clone()]));
+            (found[0].0, victim_keys)
+        })
+    }
+
+    /// Empties the list for reuse.
+    pub fn clear(&mut self) {
+        self.bytes = 0;
+        self.keys.clear();
+        self.found.clear();
+    }
+
+    fn push(&mut self, table: usize, hash: u64, key: &[u8], bytes: usize) {
+        let start = self.keys.len();
+        self.keys.extend_from_slice(key);
+        self.found.push((table, hash, start..self.keys.len()));
+        self.bytes += bytes;
+    }
+}
+
+impl ClockHand {
+    /// Advances over the table with this number until `victims` holds `bytes_wanted`, or the budget
+    /// of entries to examine, which it decrements, is used up. Returns whether it has reached the
+    /// end of the table.
+    pub fn advance(
+        &mut self,
+        policy: Policy,
+        hasher: &KeyHasher,
+        (number, table): (usize, &mut SlotTable),
+        (visits_left, bytes_wanted): (&mut usize, usize),
+        victims: &mut Victims,
+    ) -> bool {
+        if policy.is_volatile() && table.first_expiry().is_none() {
+            self.cursor = 0;
+            return true;
+        }
+        let mut group = std::mem::take(&mut self.group);
+        // Only a single pass over the whole table can show that no entry has a TTL.
+        let mut may_expire = !policy.is_volatile() || self.cursor != 0;
+        let next = table.scan_mut(self.cursor, &mut group, |handle| {
+            *visits_left = visits_left.saturating_sub(1);
+            may_expire = may_expire || handle.entry().expires.is_some();
+            self.visit(policy, hasher, number, handle, victims);
+            *visits_left > 0 && victims.bytes < bytes_wanted
+        });
+        self.group = group;
+        self.cursor = next.unwrap_or(0);
+        if next.is_none() && !may_expire {
+            table.clear_first_expiry();
+        }
+        next.is_none()
+    }
+
+    /// Skips the rest of the current table.
+    pub fn skip(&mut self) {
+        self.cursor = 0;
+    }
+
+    /// Selects the entry that expires first of the sample, even if the sample is incomplete.
+    pub fn finish_sample(&mut self, victims: &mut Victims) {
+        self.sampled = 0;
+        if let Some(TtlCandidate { table, hash, bytes, key, .. }) = self.earliest.take() {
+            victims.push(table, hash, &key, bytes);
+        }
+    }
+
+    fn visit(
+        &mut self,
+        policy: Policy,
+        hasher: &KeyHasher,
+        table: usize,
+        handle: &mut Handle,
+        victims: &mut Victims,
+    ) {
+        if policy.counts_uses() && handle.use_count() > 0 {
+            return handle.set_use_count(handle.use_count() - 1);
+        }
+        let (entry, bytes) = (handle.entry(), handle.bytes());
+        match entry.expires {
+            None if policy.is_volatile() => {}
+            Some(expiry) if policy == Policy::VolatileTtl => {
+                self.sampled += 1;
+                if self.earliest.as_ref().is_none_or(|earliest| expiry < earliest.expiry) {
+                    let (hash, key) = (hasher.hash(entry.key), entry.key.to_vec());
+                    self.earliest = Some(TtlCandidate { table, hash, expiry, bytes, key });
+                }
+                if self.sampled == TTL_SAMPLE_SIZE {
+                    self.finish_sample(victims);
+                }
+            }
+            _ => victims.push(table, hasher.hash(entry.key), entry.key, bytes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::{ClusterId, Version};
+
+    use super::*;
+    use crate::Entry;
+
+    const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
+
+    /// Four tables with `keys` keys in total, whose expiry times the closure gives.
+    fn tables(keys: u32, expiry: impl Fn(u32) -> Option<u64>) -> [SlotTable; 4] {
+        let mut tables = [(); 4].map(|()| SlotTable::new());
+        for number in 0..keys {
+            let (key, expires) = (number.to_be_bytes(), expiry(number).map(UnixMillis));
+            let version = Version::ZERO;
+            let entry = Entry {
+                key: &key,
+                value: b"value",
+                is_collection: false,
+                meta: b"",
+                expires,
+                version,
+            };
+            tables[number as usize % 4].put(HASHER.hash(&key), &entry);
+        }
+        tables
+    }
+
+    fn touch(tables: &mut [SlotTable; 4], number: u32) {
+        let key = number.to_be_bytes();
+        tables[number as usize % 4].count_use(HASHER.hash(&key), &key);
+    }
+
+    /// Makes one round over all tables and returns the numbers of the victims.
+    fn round(policy: Policy, clock_hand: &mut ClockHand, tables: &mut [SlotTable; 4]) -> Vec<u32> {
+        let mut victims = Victims::default();
+        for (number, table) in tables.iter_mut().enumerate() {
+            let all = (&mut usize::MAX.clone(), usize::MAX);
+            assert!(clock_hand.advance(policy, &HASHER, (number, table), all, &mut victims));
+        }
+        victim_keys(tables, &victims)
+    }
+
+    /// Deletes the victims and returns their numbers.
+    fn victim_keys(tables: &mut [SlotTable; 4], victims: &Victims) -> Vec<u32> {
+        let mut numbers = Vec::new();
+        for (table, found) in victims.by_table() {
+            for (hash, key) in found {
+                assert!(tables[table].remove(hash, key), "named twice, or of another table");
+                numbers.push(u32::from_be_bytes(key.try_into().unwrap()));
+            }
+        }
+        numbers.sort_unstable();
+        numbers
+    }
+
+    #[test]
+    fn an_entry_survives_one_round_per_counted_use() {
+        let (mut tables, mut clock_hand) = (tables(20_000, |_| None), ClockHand::default());
+        for number in 0..5 {
+            (0..number).for_each(|_| touch(&mut tables, number));
+        }
+        let mut round = || round(Policy::AllLru, &mut clock_hand, &mut tables);
+        assert_eq!(round(), [&[0][..], &(5..20_000).collect::<Vec<_>>()].concat());
+        assert_eq!([round(), round(), round(), round()], [vec![1], vec![2], vec![3, 4], vec![]]);
+    }
+
+    #[test]
+    fn a_longer_value_keeps_the_uses_of_its_entry() {
+        let (mut tables, mut clock_hand) = (tables(8, |_| None), ClockHand::default());
+        let (key, version) = (3_u32.to_be_bytes(), Version::ZERO);
+        touch(&mut tables, 3);
+        tables[3].put_value(HASHER.hash(&key), &key, b"another length", None, version);
+        assert_eq!(round(Policy::AllLfu, &mut clock_hand, &mut tables), [0, 1, 2, 4, 5, 6, 7]);
+    }
+
+    #[test]
+    fn volatile_policies_spare_entries_without_a_ttl() {
+        let expiry = |number: u32| number.is_multiple_of(5).then_some(9);
+        for policy in [Policy::VolatileLru, Policy::VolatileLfu, Policy::VolatileRandom] {
+            let mut tables = tables(1000, expiry);
+            let found = round(policy, &mut ClockHand::default(), &mut tables);
+            assert_eq!(found, (0..200).map(|number| number * 5).collect::<Vec<_>>());
+        }
+    }
+
+    /// Otherwise every round would examine all its entries again.
+    #[test]
+    fn a_table_is_skipped_once_its_last_entry_with_a_ttl_is_gone() {
+        for keys in [400, 40_000] {
+            let mut tables = tables(keys, |number| (number < 8).then_some(9));
+            let mut clock_hand = ClockHand::default();
+            assert_eq!(round(Policy::VolatileLru, &mut clock_hand, &mut tables).len(), 8);
+            assert!(tables.iter().all(|table| table.first_expiry().is_some()));
+            assert!(round(Policy::VolatileLru, &mut clock_hand, &mut tables).is_empty());
+            assert!(tables.iter().all(|table| table.first_expiry().is_none()));
+        }
+    }
+
+    #[test]
+    fn uses_do_not_count_where_the_policy_is_random() {
+        let mut tables = tables(100, |_| None);
+        touch(&mut tables, 7);
+        let found = round(Policy::AllRandom, &mut ClockHand::default(), &mut tables);
+        assert_eq!(found.len(), 100);
+    }
+
+    #[test]
+    fn volatile_ttl_evicts_the_earliest_expiry_of_each_sample() {
+        let (mut tables, mut clock_hand) =
+            (tables(64, |number| Some(u64::from(number))), ClockHand::default());
+        let found = round(Policy::VolatileTtl, &mut clock_hand, &mut tables);
+        assert_eq!((found.len(), found[0]), (4, 0));
+        assert!(found.iter().all(|number| *number < 40), "{found:?}");
+        let mut tables = self::tables(3, |number| Some(u64::from(number)));
+        assert!(round(Policy::VolatileTtl, &mut clock_hand, &mut tables).is_empty());
+        let mut victims = Victims::default();
+        clock_hand.finish_sample(&mut victims);
+        assert_eq!(victim_keys(&mut tables, &victims), [0]);
+    }
+
+    /// A large table is covered in steps, and no entry is visited twice in one round.
+    #[test]
+    fn the_hand_stops_at_its_byte_target_or_visit_budget() {
+        let (mut tables, mut clock_hand) = (tables(40_000, |_| None), ClockHand::default());
+        let (mut victims, mut steps, table) = (Victims::default(), 0, &mut tables[0]);
+        loop {
+            let (mut visits_left, before) = (100, victims.bytes);
+            let wanted = before + 500;
+            let passed = clock_hand.advance(
+                Policy::AllLru,
+                &HASHER,
+                (0, table),
+                (&mut visits_left, wanted),
+                &mut victims,
+            );
+            assert!(passed || victims.bytes >= wanted, "there is more");
+            assert!(victims.bytes < wanted + 2000, "{} bytes", victims.bytes - before);
+            steps += 1;
+            if passed {
+                break;
+            }
+        }
+        assert!(steps > 100 && victim_keys(&mut tables, &victims).len() == 10_000);
+    }
+}

@@ -1,0 +1,34 @@
+//! Hashes, lists, sets, sorted sets and streams.
+//!
+//! All five are sequences of packed [`Element`]s, and differ in their order. A small collection is
+//! stored inside its entry. A large one is a sequence of pages, or two sequences for a sorted set.
+//! They are read through a [`Collection`] and changed through an [`Editor`], which records the
+//! operations for replication.
+
+mod editor;
+mod element;
+mod inverse;
+mod kind;
+mod large;
+mod operation;
+mod owned;
+mod page;
+mod sequence;
+mod small;
+#[cfg(any(test, feature = "testing"))]
+pub mod steps;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use editor::Editor;
+pub use element::Element;
+pub use element::PackedElements;
+pub(crate) use inverse::Inverse;
+pub use kind::{CollectionError, Kind};
+pub(super) use large::LargeCollection;
+pub use owned::OwnedCollection;
+pub(super) use owned::Representation;
+pub(super) use small::kind_of;
+pub use small::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
+pub use view::Collection;

@@ -1,0 +1,234 @@
+//! The editor, through which all changes to collections go, on leaders and followers alike.
+
+use std::ops::Range;
+
+use piccolo_schema::limits::CHANGE_BYTES_MAX;
+
+use super::element::{Element, PackedElements, PackedScore};
+use super::inverse::Inverse;
+use super::kind::Kind;
+use super::operation::Operation;
+use super::owned::OwnedCollection;
+use super::view::Collection;
+use crate::hash::KeyHasher;
+
+/// Edits a collection, and records the operations for replication.
+#[derive(Debug)]
+pub struct Editor<'a> {
+    collection: &'a mut OwnedCollection,
+    hasher: &'a KeyHasher,
+    /// Receives the operations, if they are needed. Recording stops once they exceed a change's
+    /// limit.
+    operations: Option<&'a mut Vec<u8>>,
+    /// Receives the inverse operations, if the edits may have to be undone.
+    inverse: Option<&'a mut Inverse>,
+    has_changed: bool,
+}
+
+impl<'a> Editor<'a> {
+    pub fn new(
+        collection: &'a mut OwnedCollection,
+        hasher: &'a KeyHasher,
+        operations: Option<&'a mut Vec<u8>>,
+    ) -> Self {
+        Self { collection, hasher, operations, inverse: None, has_changed: false }
+    }
+
+    /// Also records the inverse of each operation.
+    pub(crate) fn with_inverse(self, inverse: Option<&'a mut Inverse>) -> Self {
+        Self { inverse, ..self }
+    }
+
+    /// A view of the current elements.
+    pub fn read(&self) -> Collection<'_> {
+        self.collection.read()
+    }
+
+    pub(crate) fn has_changed(&self) -> bool {
+        self.has_changed
+    }
+
+    /// Marks the collection as changed, so that its key gets a new version even without edits.
+    pub fn touch(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// Sets a hash field, which is a change even if the value is the same. Returns whether the
+    /// field is new.
+    pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
+        let operation = Operation::Set(Element { name: field, value });
+        self.record(operation);
+        self.apply(operation)
+    }
+
+    /// Adds a member to a set. Returns whether it is new.
+    pub fn add(&mut self, member: &[u8]) -> bool {
+        self.apply_if_len_changes(Operation::Set(Element::named(member)))
+    }
+
+    /// Sets the score of a sorted set member, which must not be NaN. Returns the old score.
+    pub fn set_score(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        debug_assert!(!score.is_nan());
+        let old = self.read().score(member);
+        // As in Redis, a small sorted set turns -0 into 0.
+        let score = if self.read().is_large() { score } else { score + 0.0 };
+        if old != Some(score) {
+            self.set(member, &PackedScore::from(score));
+        }
+        old
+    }
+
+    /// Removes a field or a member. Returns whether it existed.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.apply_if_len_changes(Operation::Remove(name))
+    }
+
+    /// Inserts a string into a list at `index`, which is at most the list's length.
+    pub fn insert(&mut self, index: usize, string: &[u8]) {
+        self.apply_if_len_changes(Operation::Insert(index, string));
+    }
+
+    /// Replaces the string at `index` of a list.
+    pub fn replace(&mut self, index: usize, string: &[u8]) {
+        let operation = Operation::Replace(index, string);
+        self.record(operation);
+        self.apply(operation);
+    }
+
+    /// Removes the elements in this index range, clamped to the collection.
+    pub fn cut(&mut self, indices: Range<usize>) {
+        let kind = self.read().kind();
+        if kind == Kind::List {
+            let count = indices.end.min(self.read().len()).saturating_sub(indices.start);
+            self.apply_if_len_changes(Operation::Cut { index: indices.start, count });
+            return;
+        }
+        if indices.start == 0 && indices.end >= self.read().len() {
+            let all = std::mem::replace(self.collection, OwnedCollection::new(kind));
+            all.read().iter().for_each(|removed| self.record(Operation::Remove(removed.name)));
+            if let Some(inverse) = self.inverse.take() {
+                inverse.emptied = Some(all);
+            }
+            return;
+        }
+        if kind == Kind::Stream {
+            return self.cut_stream(indices);
+        }
+        // Removed by name, because a replica may keep the elements in another order.
+        let mut names = Vec::new();
+        self.read()
+            .range(indices)
+            .for_each(|removed| Element::named(removed.name).write(&mut names));
+        PackedElements(&names).for_each(|removed| _ = self.remove(removed.name));
+    }
+
+    /// Removes the named elements from a stream. Consecutive names of adjacent elements are removed
+    /// a page at a time.
+    pub fn remove_all(&mut self, names: impl Iterator<Item = impl AsRef<[u8]>>) {
+        debug_assert_eq!(self.read().kind(), Kind::Stream);
+        let mut names = names.peekable();
+        while let Some(name) = names.peek() {
+            let (stream, name) = (self.read(), name.as_ref());
+            let start = stream.partition_point(|element| element.name < name);
+            let is_next =
+                |it: &Element<'_>| names.next_if(|name| name.as_ref() == it.name).is_some();
+            match stream.range(start..stream.len()).take_while(is_next).count() {
+                0 => _ = names.next(),
+                count => self.cut(start..start + count),
+            }
+        }
+    }
+
+    /// Replicated by name, because a replica that is receiving a snapshot has only part of the
+    /// stream.
+    fn cut_stream(&mut self, indices: Range<usize>) {
+        let stream = self.collection.read();
+        let count = indices.end.min(stream.len()).saturating_sub(indices.start);
+        if count == 0 {
+            return;
+        }
+        if let Some(to) = &mut self.operations {
+            for removed in stream.range(indices.clone()) {
+                if to.len() > CHANGE_BYTES_MAX {
+                    break;
+                }
+                Operation::Remove(removed.name).write(to);
+            }
+        }
+        self.has_changed = true;
+        self.apply(Operation::Cut { index: indices.start, count });
+    }
+
+    /// Replays the operations that another editor has recorded; `None` if they are malformed.
+    pub(crate) fn replay(&mut self, operations: &[u8]) -> Option<()> {
+        let (kind, mut rest) = (self.read().kind(), PackedElements(operations));
+        while !rest.0.is_empty() {
+            let operation = Operation::read(kind, &mut rest)?;
+            self.apply(operation);
+            if let (Kind::Stream, Operation::Remove(name)) = (kind, operation) {
+                self.replay_adjacent_removals(name, &mut rest);
+            }
+        }
+        Some(())
+    }
+
+    /// Consumes the next operations while they remove the stream elements that followed `name`, and
+    /// applies them a page at a time.
+    fn replay_adjacent_removals(&mut self, name: &[u8], rest: &mut PackedElements<'_>) {
+        let next = Operation::read(Kind::Stream, &mut rest.clone());
+        if !matches!(next, Some(Operation::Remove(next)) if next.first() == name.first()) {
+            return;
+        }
+        let is_removed_next = |element: &Element<'_>| {
+            let mut after = rest.clone();
+            let operation = Operation::read(Kind::Stream, &mut after);
+            let is_match = operation == Some(Operation::Remove(element.name));
+            if is_match {
+                *rest = after;
+            }
+            is_match
+        };
+        let stream = self.read();
+        let index = stream.partition_point(|element| element.name < name);
+        let count = stream.range(index..stream.len()).take_while(is_removed_next).count();
+        self.apply(Operation::Cut { index, count });
+    }
+
+    /// Applies an operation that counts as a change only if the length changes. Returns whether it
+    /// did.
+    fn apply_if_len_changes(&mut self, operation: Operation<'_>) -> bool {
+        let is_change = self.apply(operation);
+        if is_change {
+            self.record(operation);
+        }
+        is_change
+    }
+
+    /// Returns whether the number of elements has changed.
+    fn apply(&mut self, mut operation: Operation<'_>) -> bool {
+        let len = self.read().len();
+        match &mut operation {
+            Operation::Insert(index, _)
+            | Operation::Replace(index, _)
+            | Operation::Cut { index, .. }
+                if *index > len =>
+            {
+                return false;
+            }
+            Operation::Cut { index, count } => *count = (len - *index).min(*count),
+            _ => {}
+        }
+        if let Some(inverse) = &mut self.inverse {
+            inverse.record(self.collection.read(), operation);
+        }
+        self.collection.apply(self.hasher, operation);
+        self.read().len() != len
+    }
+
+    fn record(&mut self, operation: Operation<'_>) {
+        self.has_changed = true;
+        if let Some(to) = self.operations.as_mut().filter(|to| to.len() <= CHANGE_BYTES_MAX) {
+            operation.write(to);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Undo operations for a large collection. Their cost is proportional to the edits, not to its
+//! size.
+
+use super::element::{Element, PackedElements};
+use super::kind::Kind;
+use super::large::{LargeCollection, PlaceCounters};
+use super::operation::Operation;
+use super::owned::{OwnedCollection, Representation};
+use super::view::Collection;
+use crate::hash::KeyHasher;
+
+/// The inverse of all operations on one large collection since [`Self::begin`].
+#[derive(Debug)]
+pub(crate) struct Inverse {
+    kind: Kind,
+    /// A snapshot's cursor depends on these, and the snapshot never learns of undone edits.
+    counters: PlaceCounters,
+    /// Each operation is followed by its 4-byte length, since they are applied in reverse order.
+    operations: Vec<u8>,
+    /// The collection as it was when all its elements were dropped at once.
+    pub(super) emptied: Option<OwnedCollection>,
+}
+
+impl Inverse {
+    /// Starts recording; `None` if the collection is small.
+    pub(crate) fn begin(collection: Collection<'_>) -> Option<Self> {
+        let counters = collection.large?.counters();
+        Some(Self { kind: collection.kind(), counters, operations: Vec::new(), emptied: None })
+    }
+
+    /// The size of the recorded operations.
+    pub(crate) fn bytes(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// The size of the collection, if it was emptied at once. Later edits then need no inverse.
+    pub(crate) fn emptied_bytes(&self) -> Option<usize> {
+        self.emptied.as_ref().map(|collection| collection.read().bytes())
+    }
+
+    /// Records the inverse of an operation that is about to be applied to `collection`.
+    pub(super) fn record(&mut self, collection: Collection<'_>, operation: Operation<'_>) {
+        match operation {
+            Operation::Set(Element { name, .. }) | Operation::Remove(name) => {
+                match collection.get(name) {
+                    Some(value) => self.push(Operation::Set(Element { name, value })),
+                    None if matches!(operation, Operation::Remove(_)) => {}
+                    None => self.push(Operation::Remove(name)),
+                }
+            }
+            Operation::Insert(index, _) => self.push(Operation::Cut { index, count: 1 }),
+            Operation::Replace(index, _) => self.push(match collection.at(index) {
+                Some(old) => Operation::Replace(index, old.name),
+                None => Operation::Cut { index, count: 1 },
+            }),
+            Operation::Cut { index, count } => {
+                for old in collection.range(index..index + count) {
+                    let is_list = self.kind == Kind::List;
+                    self.push(if is_list {
+                        Operation::Insert(index, old.name)
+                    } else {
+                        Operation::Set(old)
+                    });
+                }
+            }
+        }
+    }
+
+    /// Returns the earlier collection. `edited` is the result of the edits; `None` if it was empty.
+    pub(crate) fn apply(
+        self,
+        edited: Option<OwnedCollection>,
+        hasher: KeyHasher,
+    ) -> OwnedCollection {
+        let mut large = match self.emptied.or(edited) {
+            Some(OwnedCollection(Representation::Large(large))) => large,
+            _ => Box::new(LargeCollection::new(self.kind, hasher)),
+        };
+        let mut rest = &self.operations[..];
+        while let Some((front, bytes)) = rest.split_last_chunk() {
+            let (front, last) = front.split_at(front.len() - u32::from_le_bytes(*bytes) as usize);
+            large.apply(
+                Operation::read(self.kind, &mut PackedElements(last))
+                    .expect("this module encoded the operation"),
+            );
+            rest = front;
+        }
+        large.set_counters(self.counters);
+        OwnedCollection(Representation::Large(large))
+    }
+
+    fn push(&mut self, operation: Operation<'_>) {
+        let start = self.operations.len();
+        operation.write(&mut self.operations);
+        let bytes = (self.operations.len() - start) as u32;
+        self.operations.extend(bytes.to_le_bytes());
+    }
+}

@@ -1,0 +1,58 @@
+//! A collection outside of any table, while it is built, edited or moved to another key.
+
+use super::kind::Kind;
+use super::large::LargeCollection;
+use super::operation::Operation;
+use super::small;
+use super::view::Collection;
+use crate::hash::KeyHasher;
+
+/// A collection without a key.
+#[derive(Clone, Debug)]
+pub struct OwnedCollection(pub(crate) Representation);
+
+/// The representation of a collection. A large collection never becomes small again.
+#[derive(Clone, Debug)]
+pub(crate) enum Representation {
+    Small(Vec<u8>),
+    Large(Box<LargeCollection>),
+}
+
+impl OwnedCollection {
+    /// An empty collection.
+    pub fn new(kind: Kind) -> Self {
+        Self(Representation::Small(small::empty(kind)))
+    }
+
+    /// A view of the elements.
+    #[inline]
+    pub fn read(&self) -> Collection<'_> {
+        match &self.0 {
+            Representation::Small(packed) => Collection::small(packed),
+            Representation::Large(large) => Collection::large(large),
+        }
+    }
+
+    /// Applies an operation whose indices are within bounds.
+    pub(super) fn apply(&mut self, hasher: &KeyHasher, operation: Operation<'_>) {
+        match &mut self.0 {
+            Representation::Large(large) => large.apply(operation),
+            Representation::Small(packed) => {
+                if !small::apply(packed, operation) {
+                    self.convert_to_large(hasher);
+                    self.apply(hasher, operation);
+                }
+            }
+        }
+    }
+
+    #[cold]
+    fn convert_to_large(&mut self, hasher: &KeyHasher) {
+        let mut large = Box::new(LargeCollection::new(self.read().kind(), *hasher));
+        self.read().walk(0, |operation| {
+            large.apply(operation);
+            true
+        });
+        self.0 = Representation::Large(large);
+    }
+}

@@ -1,0 +1,124 @@
+//! A page: a few adjacent elements of a large collection, packed into one allocation.
+
+use std::ops::Range;
+
+use super::element::{Element, PackedElements};
+use crate::hash::KeyHasher;
+use crate::prefetch::prefetch;
+
+/// The maximum number of elements in a page. A search reads half of them on average.
+const ELEMENTS_MAX: usize = if cfg!(test) { 4 } else { 32 };
+
+/// The maximum size of a page with several elements. A longer element gets its own page, so that
+/// changes to its neighbors do not copy it.
+const BYTES_MAX: usize = 1536;
+
+/// The sort order of elements.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Order {
+    /// Unsorted: elements stay where they are inserted.
+    Insertion,
+    /// By the hash of the name, then the name.
+    Hash(KeyHasher),
+    /// By the score, then the name.
+    Score,
+    /// By the name alone.
+    Name,
+}
+
+impl Order {
+    /// The primary sort key. Ties are broken by name.
+    #[inline]
+    pub(super) fn sort_key(&self, element: Element<'_>) -> u64 {
+        match self {
+            Self::Insertion => 0,
+            Self::Hash(hasher) => hasher.hash(element.name),
+            Self::Name => {
+                let (mut first, bytes) = ([0; 8], element.name.len().min(8));
+                first[..bytes].copy_from_slice(&element.name[..bytes]);
+                u64::from_be_bytes(first)
+            }
+            Self::Score => {
+                // Adding 0.0 turns -0.0 into 0.0.
+                let bits = (element.score() + 0.0).to_bits();
+                if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }
+            }
+        }
+    }
+}
+
+/// Packed elements.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Page {
+    /// The sort key of the first element. A search across pages reads a page only on a tie.
+    pub(super) sort_key: u64,
+    pub(super) len: usize,
+    pub(super) packed: Box<[u8]>,
+}
+
+impl Page {
+    #[inline]
+    pub(super) fn elements(&self) -> PackedElements<'_> {
+        PackedElements(&self.packed)
+    }
+
+    /// Prefetches the whole page, so that a search does not wait for one cache line after another.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        self.packed.iter().take(BYTES_MAX).step_by(64).for_each(prefetch);
+    }
+
+    #[inline]
+    pub(super) fn first(&self) -> Element<'_> {
+        self.elements().next().expect("empty pages are removed")
+    }
+
+    /// Whether `element` fits when it replaces this many bytes, which are one element or none.
+    pub(super) fn has_room(&self, replaced_bytes: usize, element: Element<'_>) -> bool {
+        let kept_bytes = self.packed.len() - replaced_bytes;
+        kept_bytes == 0
+            || (self.len < ELEMENTS_MAX || replaced_bytes > 0)
+                && kept_bytes + element.bytes() <= BYTES_MAX
+    }
+
+    /// Whether both pages together fill at most `1 / parts` of a page.
+    pub(super) fn fits_with(&self, next: &Self, parts: usize) -> bool {
+        self.len + next.len <= ELEMENTS_MAX / parts
+            && self.packed.len() + next.packed.len() <= BYTES_MAX / parts
+    }
+
+    /// Writes an element over this byte range, which is one element or empty.
+    pub(super) fn write(&mut self, order: &Order, removed: Range<usize>, element: Element<'_>) {
+        self.len += usize::from(removed.is_empty());
+        self.change(order, removed.start, |packed| element.splice_into(removed, packed));
+    }
+
+    /// Removes this byte range, which holds `count` elements.
+    pub(super) fn cut(&mut self, order: &Order, removed: Range<usize>, count: usize) {
+        self.len -= count;
+        self.change(order, removed.start, |packed| drop(packed.drain(removed)));
+    }
+
+    /// Moves the elements from `offset` on into a new page.
+    pub(super) fn split_off(&mut self, order: &Order, offset: usize) -> Self {
+        let tail = &self.packed[offset..];
+        let mut next = Self { sort_key: 0, len: PackedElements(tail).count(), packed: tail.into() };
+        next.sort_key = order.sort_key(next.first());
+        self.cut(order, offset..self.packed.len(), next.len);
+        next
+    }
+
+    pub(super) fn append(&mut self, next: &Self) {
+        self.len += next.len;
+        self.packed = [&self.packed[..], &next.packed].concat().into();
+    }
+
+    fn change(&mut self, order: &Order, from: usize, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut packed = Vec::from(std::mem::take(&mut self.packed));
+        change(&mut packed);
+        self.packed = packed.into();
+        if from == 0 && self.len > 0 {
+            self.sort_key = order.sort_key(self.first());
+        }
+    }
+}

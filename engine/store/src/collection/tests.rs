@@ -1,0 +1,192 @@
+//! Tests of collections against a model: a simple list of their elements.
+
+use piccolo_schema::ids::ClusterId;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::element::PackedScore;
+use super::{Collection, Editor, Element, Kind, OwnedCollection, Representation};
+use crate::KeyHasher;
+
+const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
+const SCORES: [f64; 8] = [f64::NEG_INFINITY, -1.5, -0.0, 0.0, 5e-324, 0.1, 3.0, f64::INFINITY];
+
+type Pair = (Vec<u8>, Vec<u8>);
+
+/// The operation, the number of its name, and a number for its other arguments.
+type Step = (u8, usize, usize);
+
+/// Usually a short string; a few are empty or longer than a page.
+fn text(number: usize) -> Vec<u8> {
+    number.to_string().repeat([0, 40, 300, 900].get(number % 61).copied().unwrap_or(1)).into()
+}
+
+fn pairs<'a>(elements: impl Iterator<Item = Element<'a>>) -> Vec<Pair> {
+    elements.map(|element| (element.name.to_vec(), element.value.to_vec())).collect()
+}
+
+fn score((name, value): &Pair) -> f64 {
+    Element { name, value }.score()
+}
+
+fn edit_list((action, name, number): Step, editor: &mut Editor<'_>, model: &mut Vec<Pair>) {
+    let (name, index) = (text(name), [0, model.len(), number % (model.len() + 1)][number % 3]);
+    let removed = index..model.len().min(index + [number % 12, 1, 0][usize::from(action.min(2))]);
+    match action {
+        0 => editor.cut(removed.clone()),
+        1 => editor.replace(index, &name),
+        _ => editor.insert(index, &name),
+    }
+    model.splice(removed, (action > 0).then_some((name, Vec::new())));
+}
+
+fn edit_named((action, name, number): Step, editor: &mut Editor<'_>, model: &mut Vec<Pair>) {
+    let name = text(name);
+    let old = model.iter().position(|pair| pair.0 == name).map(|at| model.remove(at));
+    assert_eq!(editor.read().get(&name), old.as_ref().map(|old| &old.1[..]));
+    let value = match editor.read().kind() {
+        _ if action < 2 => return assert_eq!(editor.remove(&name), old.is_some()),
+        Kind::SortedSet => {
+            let (old, new) = (old.as_ref().map(score), SCORES[number % SCORES.len()]);
+            let is_large = editor.read().is_large();
+            assert_eq!(editor.set_score(&name, new), old);
+            let new = if is_large { new } else { new + 0.0 };
+            PackedScore::from(old.filter(|_| old == Some(new)).unwrap_or(new)).to_vec()
+        }
+        Kind::Hash | Kind::Stream => {
+            assert_eq!(editor.set(&name, &text(number)), old.is_none());
+            text(number)
+        }
+        Kind::Set | Kind::List => {
+            assert_eq!(editor.add(&name), old.is_none());
+            Vec::new()
+        }
+    };
+    model.push((name, value));
+}
+
+fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
+    if let Representation::Large(large) = &owned.0 {
+        large.elements.check();
+        large.indexed().check();
+    }
+    let read = owned.read();
+    let mut all = pairs(read.iter());
+    for start in (0..all.len() + 2).step_by(5) {
+        let mut part: Vec<_> = all.iter().skip(start).take(9).cloned().collect();
+        assert_eq!(pairs(read.range(start..start + 9)), part);
+        part.reverse();
+        assert_eq!(pairs(read.range_back(start..start + 9)), part);
+    }
+    match read.kind() {
+        Kind::List => {}
+        Kind::Stream => {
+            model.sort();
+            for (index, (name, _)) in model.iter().enumerate() {
+                assert_eq!(read.partition_point(|element| element.name < &name[..]), index);
+            }
+        }
+        Kind::Hash | Kind::Set => {
+            all.sort();
+            model.sort();
+        }
+        Kind::SortedSet => {
+            model.sort_by(|a, b| (score(a), &a.0).partial_cmp(&(score(b), &b.0)).unwrap());
+            check_ranks(read, &model);
+        }
+    }
+    assert_eq!((read.len(), all), (model.len(), model));
+}
+
+fn check_ranks(read: Collection<'_>, model: &[Pair]) {
+    for (index, (name, _)) in model.iter().enumerate() {
+        assert_eq!(read.rank(name), Some(index));
+    }
+    for limit in SCORES {
+        assert_eq!(
+            read.partition_point(|element| element.score() < limit),
+            model.partition_point(|pair| score(pair) < limit)
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn a_collection_and_its_replica_match_a_model_as_they_grow_and_shrink(
+        kind in select(&Kind::ALL),
+        hash_bits in select(&[u64::MAX, 7 << 61, 0]),
+        steps in vec((0..8_u8, 0..300_usize, 0..1000_usize), 0..500),
+    ) {
+        let hasher = HASHER.masked(hash_bits);
+        let (mut owned, mut replica) = (OwnedCollection::new(kind), OwnedCollection::new(kind));
+        let edit = if kind == Kind::List { edit_list } else { edit_named };
+        let removals: Vec<_> = steps.iter().map(|step| (0, step.1, step.2)).collect();
+        let mut model = Vec::new();
+        for steps in [steps, removals].concat().chunks(50) {
+            let mut operations = Vec::new();
+            let mut editor = Editor::new(&mut owned, &hasher, Some(&mut operations));
+            for step in steps {
+                edit(*step, &mut editor, &mut model);
+            }
+            check(&owned, model.clone());
+            Editor::new(&mut replica, &hasher, None).replay(&operations).unwrap();
+            prop_assert_eq!(pairs(replica.read().iter()), pairs(owned.read().iter()));
+        }
+    }
+}
+
+#[test]
+fn a_scan_visits_each_lasting_element_once_while_others_come_and_go() {
+    let (mut owned, hasher) = (OwnedCollection::new(Kind::Set), HASHER.masked(0xff << 56));
+    let mut editor = Editor::new(&mut owned, &hasher, None);
+    let stay: Vec<_> = (0..1000_u16).map(|number| number.to_be_bytes().to_vec()).collect();
+    assert!(stay.iter().all(|name| editor.add(name)));
+    let (mut visited, mut cursor) = (Vec::new(), 0);
+    for round in 1_u32.. {
+        cursor = editor.read().scan(cursor, 10, |member| visited.push(member.name.to_vec()));
+        for other in 20 * round..20 * round + 20 {
+            editor.add(&other.to_be_bytes());
+            editor.remove(&(other / 2).to_be_bytes());
+        }
+        if cursor == 0 {
+            assert!(round > 50);
+            break;
+        }
+    }
+    visited.retain(|name| name.len() == 2);
+    visited.sort();
+    assert_eq!(visited, stay);
+}
+
+#[test]
+fn truncated_operations_or_those_of_another_kind_are_refused() {
+    let refused: [(Kind, &[u8]); 6] = [
+        (Kind::Hash, b"\x01\x04a"),
+        (Kind::Hash, b"\x05\x00\x01"),
+        (Kind::List, b"\x01\x02a"),
+        (Kind::List, b"\x05\xff\xff\xff\xff\xff\xff\xff\x01\x01"),
+        (Kind::Set, b"\x01\x03\x01ab"),
+        (Kind::SortedSet, b"\x01\x03\x02a\x7f\xf8"),
+    ];
+    for (kind, operations) in refused {
+        let mut owned = OwnedCollection::new(kind);
+        assert_eq!(Editor::new(&mut owned, &HASHER, None).replay(operations), None);
+        assert!(owned.read().is_empty());
+    }
+}
+
+#[test]
+fn a_stream_is_sent_once_however_much_comes_and_goes_in_another_section() {
+    let mut owned = OwnedCollection::new(Kind::Stream);
+    let mut editor = Editor::new(&mut owned, &HASHER, None);
+    assert!((0..200).all(|number| editor.add(&[1, number])));
+    let mut place = Some(0);
+    for _ in 0..200 {
+        place = editor.read().write(place.unwrap(), 1, &mut Vec::new());
+        assert!(editor.add(&[4]) && editor.remove(&[4]));
+    }
+    assert_eq!(place, None);
+}

@@ -1,0 +1,172 @@
+//! A read-only view of a collection.
+
+use std::ops::Range;
+
+use super::element::{Element, PackedElements};
+use super::kind::Kind;
+use super::large::LargeCollection;
+use super::operation::Operation;
+use super::small;
+use crate::hash::KeyHasher;
+
+/// The elements under one key. Each has an index: in a list or sorted set the index that clients
+/// see, in a stream its rank by name, and otherwise an arbitrary one that is valid until the next
+/// change.
+#[derive(Clone, Copy, Debug)]
+pub struct Collection<'a> {
+    kind: Kind,
+    len: usize,
+    /// The packed elements; empty if the collection is large.
+    packed: &'a [u8],
+    pub(super) large: Option<&'a LargeCollection>,
+}
+
+impl<'a> Collection<'a> {
+    /// The empty collection, which stands for an absent key.
+    pub fn empty(kind: Kind) -> Self {
+        Self { kind, len: 0, packed: b"", large: None }
+    }
+
+    #[inline]
+    pub(crate) fn small(packed: &'a [u8]) -> Self {
+        let (kind, len, PackedElements(packed)) = small::read(packed);
+        Self { kind, len, packed, large: None }
+    }
+
+    pub(crate) fn large(large: &'a LargeCollection) -> Self {
+        Self { len: large.elements.len(), large: Some(large), ..Self::empty(large.kind) }
+    }
+
+    /// The kind of the collection.
+    pub fn kind(self) -> Kind {
+        self.kind
+    }
+
+    /// The number of elements.
+    pub fn len(self) -> usize {
+        self.len
+    }
+
+    /// Whether there are no elements, which means that the key is absent.
+    pub fn is_empty(self) -> bool {
+        self.len == 0
+    }
+
+    /// Whether it is stored in pages outside of its entry.
+    pub fn is_large(self) -> bool {
+        self.large.is_some()
+    }
+
+    /// The memory that the elements take.
+    pub fn bytes(self) -> usize {
+        self.large.map_or(self.packed.len(), LargeCollection::bytes)
+    }
+
+    /// The value of a field; empty for a member of a set. Not for lists.
+    pub fn get(self, name: &[u8]) -> Option<&'a [u8]> {
+        self.find(name).map(|element| element.value)
+    }
+
+    /// The score of a member of a sorted set.
+    pub fn score(self, name: &[u8]) -> Option<f64> {
+        self.find(name).map(Element::score)
+    }
+
+    fn find(self, name: &[u8]) -> Option<Element<'a>> {
+        match self.large {
+            Some(large) => large.elements.find(Element::named(name)).1,
+            None => PackedElements(self.packed).find(|element| element.name == name),
+        }
+    }
+
+    /// The index of a member of a sorted set.
+    pub fn rank(self, name: &[u8]) -> Option<usize> {
+        match self.large.map(LargeCollection::indexed) {
+            Some(sequence) => Some(sequence.index(sequence.find(self.find(name)?).0)),
+            None => PackedElements(self.packed).position(|element| element.name == name),
+        }
+    }
+
+    /// The number of leading elements for which `is_before` holds, as for a sorted slice.
+    pub fn partition_point(self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
+        match self.large.map(LargeCollection::indexed) {
+            Some(sequence) => sequence.index(sequence.partition(is_before)),
+            None => PackedElements(self.packed).take_while(|element| is_before(*element)).count(),
+        }
+    }
+
+    /// The element at `index`.
+    pub fn at(self, index: usize) -> Option<Element<'a>> {
+        self.range(index..self.len).next()
+    }
+
+    /// All elements.
+    pub fn iter(self) -> impl Iterator<Item = Element<'a>> + Clone {
+        self.range(0..self.len)
+    }
+
+    /// The elements in this index range, clamped to the collection.
+    pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
+        let sequence = self.large.map(LargeCollection::indexed);
+        let mut large = sequence.map(|sequence| sequence.after(sequence.location(indices.start)));
+        let mut small = PackedElements(self.packed).skip(indices.start);
+        indices.map_while(move |_| large.as_mut().map_or_else(|| small.next(), Iterator::next))
+    }
+
+    /// Like [`Self::range`], in reverse order.
+    pub fn range_back(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
+        let end = indices.end.min(self.len);
+        let large = self
+            .large
+            .map(LargeCollection::indexed)
+            .map(|sequence| sequence.before(sequence.location(end)));
+        let small = PackedElements(self.packed).backwards().skip(self.len - end);
+        small.chain(large.into_iter().flatten()).take(end.saturating_sub(indices.start))
+    }
+
+    /// Visits about `count` elements from `cursor` on, or all of a small collection. Returns the
+    /// next cursor, 0 at the end. It stays valid across changes and on any replica. Not for lists.
+    pub fn scan(self, cursor: u64, mut count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
+        let next = self.walk(cursor, |operation| {
+            if let Operation::Set(element) = operation {
+                visit(element);
+            }
+            count = count.saturating_sub(1);
+            count > 0
+        });
+        next.unwrap_or(0)
+    }
+
+    /// Appends operations that recreate the elements from place `from` on, until `to` holds
+    /// `bytes_aim` bytes. Returns the next place, never 0; `None` at the end.
+    pub(crate) fn write(self, from: u64, bytes_aim: usize, to: &mut Vec<u8>) -> Option<u64> {
+        self.walk(from, |operation| {
+            operation.write(to);
+            to.len() < bytes_aim
+        })
+    }
+
+    /// A digest of the elements that does not depend on their representation.
+    pub(crate) fn digest(self, hasher: &KeyHasher) -> u64 {
+        let (mut sum, mut bytes) = (0_u64, Vec::new());
+        self.walk(0, |operation| {
+            bytes.clear();
+            operation.write(&mut bytes);
+            sum = sum.wrapping_add(hasher.hash(&bytes));
+            true
+        });
+        sum
+    }
+
+    /// Like [`LargeCollection::walk`]; a small collection is visited whole.
+    pub(super) fn walk(
+        self,
+        from: u64,
+        mut visit: impl FnMut(Operation<'a>) -> bool,
+    ) -> Option<u64> {
+        for (index, element) in PackedElements(self.packed).enumerate() {
+            visit(Operation::recreating(self.kind, index, element));
+        }
+        self.large?.walk(from, visit)
+    }
+}

@@ -1,0 +1,112 @@
+//! Active defragmentation: moves entries out of sparse pages, so that the pages can be freed.
+//!
+//! The allocator has separate pages for each size class. When value sizes shift, the few remaining
+//! entries of the old size pin pages that no other size can use.
+
+use super::SlotTable;
+
+/// The cost of examining an entry, as the number of bytes that could be moved in that time.
+const VISIT_COST_BYTES: usize = 256;
+
+/// The position and progress of defragmentation in a table.
+#[derive(Debug, Default)]
+pub struct Defragmenter {
+    cursor: u64,
+    group: Vec<usize>,
+    /// Bytes moved since the caller last reset this field.
+    pub moved: usize,
+}
+
+impl Defragmenter {
+    /// Continues over a table until the `work` budget, in bytes moved, is used up, and subtracts
+    /// what it uses. Returns whether it has reached the end of the table.
+    pub fn advance(&mut self, table: &mut SlotTable, work: &mut usize) -> bool {
+        let mut group = std::mem::take(&mut self.group);
+        let next = table.scan_mut(self.cursor, &mut group, |handle| {
+            let bytes = handle.move_from_sparse();
+            self.moved += bytes;
+            *work = work.saturating_sub(VISIT_COST_BYTES + bytes);
+            *work > 0
+        });
+        self.group = group;
+        self.cursor = next.unwrap_or(0);
+        next.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::{ClusterId, Version};
+    use piccolo_schema::time::UnixMillis;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN};
+
+    const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
+
+    fn entry<'a>(number: u32, key: &'a [u8], value: &'a [u8]) -> Entry<'a> {
+        let expiry = number.is_multiple_of(3).then_some(UnixMillis(u64::from(number)));
+        let meta = if number.is_multiple_of(5) { &b"text/plain"[..] } else { b"" };
+        Entry { key, value, is_collection: false, meta, expires: expiry, version: Version::ZERO }
+    }
+
+    /// Defragments the whole table in small steps. Returns the bytes moved.
+    fn pass(table: &mut SlotTable) -> usize {
+        let mut defragmenter = Defragmenter::default();
+        while !defragmenter.advance(table, &mut 10_000) {}
+        defragmenter.moved
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        /// After most entries are removed, the rest is moved once and keeps its contents.
+        #[test]
+        fn what_is_left_is_moved_and_stays_the_same(
+            keys in 1_u32..30_000, left in 1_u32..20, bytes in 0_usize..3000,
+        ) {
+            let mut table = SlotTable::new();
+            let value = |number: u32| vec![number as u8; bytes + number as usize % 4];
+            for number in 0..keys {
+                let key = number.to_be_bytes();
+                table.put(HASHER.hash(&key), &entry(number, &key, &value(number)));
+            }
+            let kept = |number: &u32| number.is_multiple_of(left);
+            for key in (0..keys).filter(|number| !kept(number)).map(u32::to_be_bytes) {
+                table.remove(HASHER.hash(&key), &key);
+            }
+            let held = table.bytes();
+            let moved = pass(&mut table);
+            if left > 3 && keys > 20_000 {
+                prop_assert!(moved > held / 4, "{moved} of {held} bytes");
+            }
+            let again = pass(&mut table);
+            prop_assert!(again <= moved / 2 + (1 << 20), "{again} bytes again, {moved} before");
+            prop_assert_eq!(table.bytes(), held);
+            for number in (0..keys).filter(kept) {
+                let (key, value) = (number.to_be_bytes(), value(number));
+                let found = table.get(HASHER.hash(&key), &key);
+                prop_assert_eq!(found, Some(entry(number, &key, &value)));
+            }
+        }
+    }
+
+    #[test]
+    fn an_out_of_line_value_survives_defragmentation() {
+        let mut table = SlotTable::new();
+        let value = vec![7; LONG_VALUE_BYTES_MIN];
+        for number in 0_u32..4000 {
+            let key = number.to_be_bytes();
+            let value = if number.is_multiple_of(500) { &value[..] } else { b"0123456789abcdef" };
+            table.put(HASHER.hash(&key), &entry(1, &key, value));
+        }
+        for number in (0_u32..4000).filter(|number| !number.is_multiple_of(500)) {
+            table.remove(HASHER.hash(&number.to_be_bytes()), &number.to_be_bytes());
+        }
+        pass(&mut table);
+        for key in (0..8).map(|at| (500 * at as u32).to_be_bytes()) {
+            assert_eq!(table.get(HASHER.hash(&key), &key), Some(entry(1, &key, &value)));
+        }
+    }
+}

@@ -1,0 +1,369 @@
+//! One slot as a command sees it: lookups with lazy expiry, and writes that get a version and are
+//! recorded for replication.
+
+mod bulk;
+mod changes;
+mod collections;
+mod rename;
+mod undo;
+mod watch;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_schema::long_value::LongValue;
+use piccolo_schema::time::UnixMillis;
+
+use crate::record::{Patch, Record};
+use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
+
+pub use changes::Changes;
+pub use piccolo_schema::key::Key;
+pub use undo::UndoLog;
+
+/// Counts of key lookups.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lookups {
+    /// Lookups that found the key.
+    pub hits: u64,
+    /// Lookups that did not find the key.
+    pub misses: u64,
+}
+
+/// One slot while its leader executes one command or one transaction. All writes of the execution
+/// get the same version.
+#[derive(Debug)]
+pub struct Keyspace<'a> {
+    tables: &'a mut Tables,
+    hasher: KeyHasher,
+    now: UnixMillis,
+    version: Version,
+    changes: Option<&'a mut Changes>,
+    dirty: bool,
+    expired: u32,
+    /// The number of random seeds drawn so far.
+    seeds_drawn: u32,
+    /// Counts the lookups of the current command.
+    lookups: Option<&'a mut Lookups>,
+    /// Holds `lookups` while a command runs that is not read-only.
+    lookups_paused: Option<&'a mut Lookups>,
+    value_bytes_max: usize,
+    /// While the undo log records, this is a use-counting policy; [`Self::policy`] has the real
+    /// one.
+    policy: Policy,
+    allows_collections: bool,
+    lender: Option<&'a Lender>,
+    /// Nearly always `None`, which costs nothing to drop.
+    undo: Option<Box<UndoLog>>,
+}
+
+impl<'a> Keyspace<'a> {
+    /// Opens a slot for one execution, whose change will get `version`. `changes` receives the
+    /// records, if a follower, the WAL or a listener needs them.
+    pub fn new(
+        tables: &'a mut Tables,
+        hasher: KeyHasher,
+        now: UnixMillis,
+        version: Version,
+        changes: Option<&'a mut Changes>,
+    ) -> Self {
+        Self {
+            tables,
+            hasher,
+            now,
+            version,
+            changes,
+            dirty: false,
+            expired: 0,
+            seeds_drawn: 0,
+            lookups: None,
+            lookups_paused: None,
+            value_bytes_max: VALUE_BYTES_MAX,
+            policy: Policy::Refuse,
+            allows_collections: true,
+            lender: None,
+            undo: None,
+        }
+    }
+
+    /// Sets the maximum value size, by default [`VALUE_BYTES_MAX`]. The parser limits single
+    /// arguments; this limits values that grow in place.
+    #[must_use]
+    pub fn with_value_bytes_max(self, value_bytes_max: usize) -> Self {
+        Self { value_bytes_max, ..self }
+    }
+
+    /// Sets the eviction policy. Uses of entries are counted if it is LRU or LFU.
+    #[must_use]
+    #[inline]
+    pub fn with_policy(self, policy: Policy) -> Self {
+        Self { policy, ..self }
+    }
+
+    /// Sets whether collections may be created. The default is true.
+    #[must_use]
+    #[inline]
+    pub fn with_collections(self, allows_collections: bool) -> Self {
+        Self { allows_collections, ..self }
+    }
+
+    /// Shares long values with the command's buffer instead of copying them.
+    #[must_use]
+    #[inline]
+    pub fn with_lender(self, lender: &'a Lender) -> Self {
+        Self { lender: Some(lender), ..self }
+    }
+
+    /// Counts hits and misses in `lookups`.
+    #[must_use]
+    #[inline]
+    pub fn with_lookups(self, lookups: Option<&'a mut Lookups>) -> Self {
+        Self { lookups, ..self }
+    }
+
+    /// Sets whether the next commands are read-only. Only their lookups are counted.
+    pub fn set_reading(&mut self, reading: bool) {
+        let lookups = self.lookups.take().or(self.lookups_paused.take());
+        *(if reading { &mut self.lookups } else { &mut self.lookups_paused }) = lookups;
+    }
+
+    /// The selected database.
+    pub fn database(&self) -> Database {
+        self.tables.database()
+    }
+
+    /// Selects the database for further lookups and writes.
+    #[inline]
+    pub fn select(&mut self, database: Database) {
+        self.tables.select(database);
+    }
+
+    /// The maximum size of a value.
+    pub fn value_bytes_max(&self) -> usize {
+        self.value_bytes_max
+    }
+
+    /// Wall time of this execution.
+    pub fn now(&self) -> UnixMillis {
+        self.now
+    }
+
+    /// The version that anything written now gets.
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    /// A key with its hash.
+    #[inline]
+    pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
+        Key { bytes, hash: self.hasher.hash(bytes) }
+    }
+
+    /// Whether anything was changed.
+    pub fn dirty(&self) -> bool {
+        self.dirty
+    }
+
+    /// The number of entries, including expired entries that are not yet deleted.
+    pub fn len(&self) -> usize {
+        self.tables.selected.len()
+    }
+
+    /// The bytes requested from the allocator for the live entry under `key`, without its bucket.
+    pub fn entry_bytes(&mut self, key: Key<'_>) -> Option<usize> {
+        self.expire(key);
+        self.tables.selected.entry_bytes_of(key.hash, key.bytes)
+    }
+
+    /// Whether the selected database has no entries in this slot.
+    pub fn is_empty(&self) -> bool {
+        self.tables.selected.is_empty()
+    }
+
+    /// The number of expired entries that this execution has deleted.
+    pub fn expired(&self) -> u32 {
+        self.expired
+    }
+
+    /// The recent use count of the live entry under `key`, at most 3. This call is not a use.
+    pub fn use_count(&mut self, key: Key<'_>) -> Option<u8> {
+        self.expire(key);
+        self.tables.selected.use_count(key.hash, key.bytes)
+    }
+
+    /// The live entry under `key`. Counts a use of it. An expired entry is deleted, as a change.
+    #[inline]
+    pub fn get(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
+        if self.policy.counts_uses() {
+            self.count_use(key);
+        }
+        self.get_no_touch(key)
+    }
+
+    /// Like [`Self::get`], without counting a use for eviction.
+    #[inline]
+    pub fn get_no_touch(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
+        self.expire(key);
+        let entry = self.tables.selected.get(key.hash, key.bytes);
+        if let Some(lookups) = &mut self.lookups {
+            match entry {
+                Some(_) => lookups.hits += 1,
+                None => lookups.misses += 1,
+            }
+        }
+        entry
+    }
+
+    /// The value under `key`, if it is long enough to be shared by reference. Call [`Self::get`]
+    /// first.
+    #[cold]
+    pub fn long_value(&self, key: Key<'_>) -> Option<&LongValue> {
+        self.tables.selected.long_value(key.hash, key.bytes)
+    }
+
+    /// Deletes the entry under `key` if it has expired, as a change.
+    #[inline]
+    pub fn expire(&mut self, key: Key<'_>) {
+        if self.tables.selected.first_expiry().is_some_and(|at| at <= self.now) {
+            self.remove_if_expired(key);
+        }
+    }
+
+    /// Writes an entry without metadata.
+    #[inline]
+    pub fn put(&mut self, key: Key<'_>, value: &[u8], expires: Option<UnixMillis>) {
+        self.put_meta(key, value, b"", expires);
+    }
+
+    /// Writes an entry with metadata of at most 255 bytes.
+    ///
+    /// # Panics
+    ///
+    /// If the metadata is longer. Its length is validated on input.
+    #[inline]
+    pub fn put_meta(
+        &mut self,
+        key: Key<'_>,
+        value: &[u8],
+        meta: &[u8],
+        expires: Option<UnixMillis>,
+    ) {
+        if self.policy.counts_uses() {
+            self.prepare_put(key);
+        }
+        let entry = Entry {
+            key: key.bytes,
+            value,
+            is_collection: false,
+            meta,
+            expires,
+            version: self.version,
+        };
+        if value.len() < LONG_VALUE_BYTES_MIN {
+            self.tables.selected.put(key.hash, &entry);
+        } else {
+            self.put_long(key, &entry);
+        }
+        self.record_change(key.hash, &Record::Put(entry));
+    }
+
+    /// Not inlined, to keep it out of the fast path of nodes that do not evict.
+    #[inline(never)]
+    fn count_use(&mut self, key: Key<'_>) {
+        if self.policy().counts_uses() {
+            self.tables.selected.count_use(key.hash, key.bytes);
+        }
+    }
+
+    #[inline(never)]
+    fn prepare_put(&mut self, key: Key<'_>) {
+        self.count_use(key);
+        self.save(key);
+    }
+
+    #[cold]
+    fn put_long(&mut self, key: Key<'_>, entry: &Entry<'_>) {
+        match self.lender.and_then(|lender| lender.lend(entry.value)) {
+            Some(value) => self.tables.selected.put_shared(key.hash, entry, value),
+            None => self.tables.selected.put(key.hash, entry),
+        };
+        // Making room for a long value moves the clock hand far, which must not evict that value.
+        if self.policy.counts_uses() {
+            self.count_use(key);
+        }
+    }
+
+    /// Writes an entry, keeping the metadata of the live entry under `key` if there is one.
+    pub fn put_value(&mut self, key: Key<'_>, value: &[u8], expires: Option<UnixMillis>) {
+        self.expire(key);
+        self.save(key);
+        self.tables.selected.put_value(key.hash, key.bytes, value, expires, self.version);
+        self.record_stored_entry(key);
+    }
+
+    /// Writes `bytes` at `offset` of the live string under `key`, or of an empty string if the key
+    /// is absent. Any gap is filled with zeros.
+    pub fn patch(&mut self, key: Key<'_>, offset: usize, bytes: &[u8]) {
+        let old = self.get_no_touch(key).map(|entry| entry.expires);
+        let (expires, version) = (old.flatten(), self.version);
+        self.save_range(key, offset..offset + bytes.len());
+        self.tables
+            .selected
+            .patch(key.hash, &Patch { key: key.bytes, offset, bytes, expires, version });
+        if old.is_some() {
+            self.record_partial_change(key, offset..offset + bytes.len());
+        } else {
+            self.record_stored_entry(key);
+        }
+    }
+
+    /// Changes only the expiry of the live entry under `key`. Returns whether the entry exists.
+    pub fn set_expires(&mut self, key: Key<'_>, expires: Option<UnixMillis>) -> bool {
+        let exists = self.get_no_touch(key).is_some();
+        if exists {
+            self.save_range(key, 0..0);
+            self.tables.selected.set_expires(key.hash, key.bytes, expires, self.version);
+            self.invalidate_watch(key.hash);
+            self.record_partial_change(key, 0..0);
+        }
+        exists
+    }
+
+    /// Deletes the live entry under `key`. Returns whether there was one.
+    pub fn remove(&mut self, key: Key<'_>) -> bool {
+        let exists = self.get_no_touch(key).is_some();
+        if exists {
+            self.remove_stored(key);
+        }
+        exists
+    }
+
+    /// Deletes the entry under `key`, as a change even if it is absent, so that the version in the
+    /// reply is not given to another change.
+    pub fn force_remove(&mut self, key: Key<'_>) {
+        self.remove_stored(key);
+    }
+
+    #[inline(never)]
+    fn remove_if_expired(&mut self, key: Key<'_>) {
+        let entry = self.tables.selected.get(key.hash, key.bytes);
+        if entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now) {
+            self.remove_stored(key);
+            self.expired += 1;
+        }
+    }
+
+    fn remove_stored(&mut self, key: Key<'_>) {
+        self.save(key);
+        self.remove_saved(key);
+    }
+
+    /// Removes an entry that is already saved in the undo log.
+    fn remove_saved(&mut self, key: Key<'_>) {
+        if self.tables.selected.remove(key.hash, key.bytes) {
+            self.invalidate_watch(key.hash);
+        }
+        self.record_change(key.hash, &Record::Delete(key.bytes));
+    }
+}

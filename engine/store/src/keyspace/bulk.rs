@@ -1,0 +1,99 @@
+//! Bulk operations on a slot: active expiry, eviction, clearing and scanning.
+
+use piccolo_schema::database::Database;
+
+use super::{Key, Keyspace};
+use crate::record::Record;
+use crate::{Entry, Policy, Tables};
+
+impl Keyspace<'_> {
+    /// Active expiry: deletes expired entries, as changes, in the database with the earliest
+    /// expiry. Examines about `entries_max` entries, from where the last sweep stopped. Returns the
+    /// numbers of entries examined and deleted.
+    pub fn sweep(&mut self, entries_max: usize) -> (usize, usize) {
+        let expiries =
+            self.tables.iter().filter_map(|(of, table)| Some((table.first_expiry()?, of)));
+        let Some((_, database)) = expiries.min() else { return (0, 0) };
+        self.select(database);
+        let mut expired: Vec<(u64, Vec<u8>)> = Vec::new();
+        let examined =
+            self.tables.selected.sweep_expired(&self.hasher, self.now, entries_max, |hash, key| {
+                expired.push((hash, key.to_vec()));
+            });
+        for (hash, key) in &expired {
+            self.expire(Key { bytes: key, hash: *hash });
+        }
+        (examined, expired.len())
+    }
+
+    /// Evicts the entries given by hash and key, as changes. Returns how many were live. A volatile
+    /// `policy` spares an entry whose TTL was removed after it was selected.
+    pub fn evict<'k>(
+        &mut self,
+        policy: Policy,
+        victims: impl Iterator<Item = (u64, &'k [u8])>,
+    ) -> usize {
+        self.set_reading(false);
+        let mut evicted = 0;
+        for (hash, bytes) in victims {
+            let key = Key { bytes, hash };
+            let is_spared = |entry: Entry<'_>| policy.is_volatile() && entry.expires.is_none();
+            if !self.get_no_touch(key).is_some_and(is_spared) {
+                evicted += usize::from(self.remove(key));
+            }
+        }
+        evicted
+    }
+
+    /// Deletes every entry of the selected database. Returns the old table, to be freed lazily.
+    pub fn clear(&mut self) -> Tables {
+        self.invalidate_watches_of_existing_keys();
+        let old = self.tables.take_selected();
+        if !old.is_empty() {
+            self.record_change(0, &Record::Clear);
+        }
+        old
+    }
+
+    /// Like [`Self::clear`], but keeps the old table for [`Self::take_cleared`].
+    pub fn clear_and_keep(&mut self) {
+        let old = self.clear();
+        if !old.is_empty() {
+            self.save_cleared(old);
+        }
+    }
+
+    /// Like [`Self::clear_and_keep`], for every database except that of the scripts.
+    pub fn clear_all(&mut self) {
+        while let Some(database) =
+            self.tables.next_from(0).filter(|next| *next != Database::SCRIPTS)
+        {
+            self.select(database);
+            self.clear_and_keep();
+        }
+    }
+
+    /// The tables cleared in this execution, one per clear, to be freed lazily.
+    pub fn take_cleared(&mut self) -> Vec<Tables> {
+        self.undo.take().map(|log| log.cleared).unwrap_or_default()
+    }
+
+    /// Visits live entries in hash order, starting at hash `from`, until `visit` returns false or
+    /// about `entries_max` entries, including expired ones, were examined. Entries with equal
+    /// hashes are always visited together. Returns the hash to resume from; `None` at the end.
+    pub fn walk(
+        &self,
+        from: u64,
+        entries_max: usize,
+        mut visit: impl FnMut(Entry<'_>) -> bool,
+    ) -> Option<u64> {
+        let (mut examined, mut keep_going) = (0, true);
+        self.tables.selected.walk_in_steps(&self.hasher, from, |_, entry| {
+            examined += 1;
+            if entry.expires.is_none_or(|at| at > self.now) {
+                keep_going &= visit(entry);
+            }
+            keep_going && examined < entries_max
+        })
+    }
+}

@@ -1,0 +1,137 @@
+//! Collects the writes of an execution as records, for followers, the WAL and listeners.
+
+use std::ops::Range;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::limits::CHANGE_BYTES_MAX;
+use piccolo_schema::time::UnixMillis;
+
+use super::{Key, Keyspace};
+use crate::collection::Kind;
+use crate::record::{Alter, Patch, Record};
+use crate::{Entry, Tables};
+
+/// For values of at least this size, only the modified bytes are replicated.
+const PATCHED_BYTES_MIN: usize = 256;
+
+/// The capacity that the operations buffer keeps between commands.
+const OPERATIONS_BYTES_KEPT: usize = 64 << 10;
+
+/// The records of one change, with the hash of each record's key: a snapshot in progress needs only
+/// the records behind its cursor.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// The encoded records, concatenated.
+    pub records: Vec<u8>,
+    /// The key hash and byte range of each record. A [`Record::Clear`] has the hash 0.
+    pub spans: Vec<(u64, Range<usize>)>,
+    /// The records exceeded [`CHANGE_BYTES_MAX`] and were discarded.
+    pub too_long: bool,
+    /// One of the records is a [`Record::Rename`], for which the spans do not suffice.
+    pub has_rename: bool,
+    /// Some member cannot read a [`Record::Rename`], so none is written. A setting: it outlasts
+    /// [`Self::clear`].
+    pub avoids_renames: bool,
+    /// The operations applied so far to the collection that is being edited.
+    pub(super) operations: Vec<u8>,
+}
+
+impl Changes {
+    pub(super) fn push(&mut self, database: Database, hash: u64, record: &Record<'_>) {
+        if self.too_long {
+            return;
+        }
+        let start = self.records.len();
+        record.write_in(database, &mut self.records);
+        self.spans.push((hash, start..self.records.len()));
+        if self.records.len() > CHANGE_BYTES_MAX {
+            *self = Self { too_long: true, avoids_renames: self.avoids_renames, ..Self::default() };
+        }
+    }
+
+    pub(super) fn clear_operations(&mut self) {
+        self.operations.clear();
+        self.operations.shrink_to(OPERATIONS_BYTES_KEPT);
+    }
+
+    /// Empties the buffers for the next change.
+    pub fn clear(&mut self) {
+        self.records.clear();
+        self.spans.clear();
+        (self.too_long, self.has_rename) = (false, false);
+    }
+}
+
+impl Keyspace<'_> {
+    /// The size of the slot, plus that of the tables that this execution has cleared but not freed.
+    pub fn slot_bytes(&self) -> usize {
+        let cleared = self.undo.iter().flat_map(|log| &log.cleared);
+        self.tables.bytes() + cleared.map(Tables::bytes).sum::<usize>()
+    }
+
+    #[inline]
+    pub(super) fn record_change(&mut self, hash: u64, record: &Record<'_>) {
+        self.dirty = true;
+        if let Some(changes) = &mut self.changes {
+            changes.push(self.tables.database(), hash, record);
+        }
+    }
+
+    /// Records that only this range of an existing entry's value has changed.
+    pub(super) fn record_partial_change(&mut self, key: Key<'_>, part: Range<usize>) {
+        self.dirty = true;
+        let Some(changes) = &mut self.changes else { return };
+        let Some(entry) = self.tables.selected.get(key.hash, key.bytes) else { return };
+        if let Some(kind) = entry.kind() {
+            return self.record_alter(key, kind, entry.expires);
+        }
+        if entry.value.len() < PATCHED_BYTES_MIN {
+            return changes.push(self.tables.database(), key.hash, &Record::Put(entry));
+        }
+        let Entry { key: name, value, expires, version, .. } = entry;
+        let (offset, bytes) = (part.start, &value[part]);
+        changes.push(
+            self.tables.database(),
+            key.hash,
+            &Record::Patch(Patch { key: name, offset, bytes, expires, version }),
+        );
+    }
+
+    /// Records the buffered operations as a change of the collection under `key`.
+    pub(super) fn record_alter(&mut self, key: Key<'_>, kind: Kind, expires: Option<UnixMillis>) {
+        self.dirty = true;
+        let Some(changes) = &mut self.changes else { return };
+        let (operations, version) = (std::mem::take(&mut changes.operations), self.version);
+        let alter = Alter { key: key.bytes, kind, operations: &operations, expires, version };
+        changes.push(self.tables.database(), key.hash, &Record::Alter(alter));
+        changes.operations = operations;
+    }
+
+    pub(super) fn record_stored_entry(&mut self, key: Key<'_>) {
+        self.dirty = true;
+        if let Some(changes) = &mut self.changes
+            && let Some(entry) = self.tables.selected.get(key.hash, key.bytes)
+        {
+            changes.push(self.tables.database(), key.hash, &Record::Put(entry));
+        }
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl Changes {
+    /// The records that a leader with these tables sends to a snapshot at `cursor`.
+    pub fn behind_cursor(
+        &self,
+        tables: &Tables,
+        hasher: &crate::KeyHasher,
+        cursor: piccolo_ring::group::Cursor,
+    ) -> Vec<u8> {
+        if self.has_rename {
+            return tables
+                .records_behind(hasher, &self.records, cursor)
+                .expect("the records are valid");
+        }
+        let spans = self.spans.iter().filter(|(hash, _)| *hash < cursor.below);
+        spans.flat_map(|(_, span)| self.records[span.clone()].iter().copied()).collect()
+    }
+}

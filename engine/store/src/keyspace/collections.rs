@@ -1,0 +1,197 @@
+//! The keyspace methods with which commands read and edit collections.
+
+use piccolo_schema::limits::CHANGE_BYTES_MAX;
+use piccolo_schema::time::UnixMillis;
+
+use super::{Key, Keyspace};
+use crate::Entry;
+use crate::collection::{Collection, CollectionError, Editor, Kind, OwnedCollection};
+use crate::record::Record;
+
+#[expect(clippy::missing_errors_doc, reason = "see `CollectionError`; an error changes nothing")]
+impl Keyspace<'_> {
+    /// Like [`Self::get`], but fails if the key holds a collection.
+    #[inline]
+    pub fn string(&mut self, key: Key<'_>) -> Result<Option<Entry<'_>>, CollectionError> {
+        match self.get(key) {
+            Some(entry) if entry.is_collection => Err(CollectionError::WrongType),
+            found => Ok(found),
+        }
+    }
+
+    /// The live collection under `key`, or an empty one if the key is absent. Counts a use.
+    pub fn collection(
+        &mut self,
+        key: Key<'_>,
+        kind: Kind,
+    ) -> Result<Collection<'_>, CollectionError> {
+        self.get(key);
+        let found = self.peek(key)?.unwrap_or(Collection::empty(kind));
+        if found.kind() == kind { Ok(found) } else { Err(CollectionError::WrongType) }
+    }
+
+    /// The collection of any kind under `key`, after [`Self::get`] has checked its expiry. It takes
+    /// `&self`, so that several collections can be read at once.
+    pub fn peek(&self, key: Key<'_>) -> Result<Option<Collection<'_>>, CollectionError> {
+        self.tables.selected.collection(key.hash, key.bytes)
+    }
+
+    /// Like [`Self::peek`], for a string. `None` if the key is absent or holds a collection.
+    pub fn peek_string(&self, key: Key<'_>) -> Option<&[u8]> {
+        let entry = self.tables.selected.get(key.hash, key.bytes)?;
+        (!entry.is_collection).then_some(entry.value)
+    }
+
+    /// Checks that [`Self::alter`] would accept new elements.
+    pub fn may_alter(&mut self, key: Key<'_>, kind: Kind) -> Result<(), CollectionError> {
+        if self.collection(key, kind)?.is_empty() { self.may_create() } else { Ok(()) }
+    }
+
+    /// Runs `edit` on the live collection under `key`, or on an empty one if the key is absent. The
+    /// key is deleted if the result is empty.
+    pub fn alter<R>(
+        &mut self,
+        key: Key<'_>,
+        kind: Kind,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> Result<R, CollectionError> {
+        let (expires, version) = match self.get(key) {
+            Some(entry) if entry.kind() == Some(kind) => (entry.expires, entry.version),
+            Some(_) => return Err(CollectionError::WrongType),
+            None => return self.replace(key, kind, edit),
+        };
+        let step = self.open_step(key);
+        let mut collection = self
+            .tables
+            .selected
+            .take_collection(key.hash, key.bytes)
+            .ok_or(CollectionError::WrongType)?;
+        let operations = self.changes.as_mut().map(|changes| &mut changes.operations);
+        let was_small = !collection.read().is_large();
+        let inverse = step.and_then(|step| self.undo.as_mut()?.inverse(step));
+        let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
+        let mut editor =
+            Editor::new(&mut collection, &self.hasher, operations).with_inverse(inverse);
+        let result = edit(&mut editor);
+        let has_changed = editor.has_changed();
+        if let Some(step) = step {
+            self.end_edit(step, inverse_bytes, collection.read());
+        } else if has_changed && was_small {
+            // The editor has worked on a copy, so the entry still has the old contents.
+            self.save(key);
+        }
+        if has_changed {
+            self.put_altered(key, collection, expires);
+        } else {
+            self.tables.put_collection(key.hash, key.bytes, collection, expires, version);
+        }
+        Ok(result)
+    }
+
+    /// Runs `edit` on an empty collection, which then replaces any value of `key`.
+    pub fn replace<R>(
+        &mut self,
+        key: Key<'_>,
+        kind: Kind,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> Result<R, CollectionError> {
+        let (collection, result) = self.build(kind, edit);
+        self.store(key, collection).map(|()| result)
+    }
+
+    /// Runs `edit` on an empty collection without a key. Other collections can be read meanwhile.
+    pub fn build<R>(
+        &self,
+        kind: Kind,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> (OwnedCollection, R) {
+        let mut collection = OwnedCollection::new(kind);
+        let result = edit(&mut Editor::new(&mut collection, &self.hasher, None));
+        (collection, result)
+    }
+
+    /// Replaces any value of `key` with a new collection. An empty collection deletes the key.
+    pub fn store(
+        &mut self,
+        key: Key<'_>,
+        collection: OwnedCollection,
+    ) -> Result<(), CollectionError> {
+        if collection.read().is_empty() {
+            self.remove(key);
+        } else {
+            self.may_create()?;
+            self.put_collection(key, collection, None);
+        }
+        Ok(())
+    }
+
+    /// The live collection under `key`: a copy if it `stays`, otherwise the collection itself, and
+    /// the key is deleted. In that case it must be passed to the next [`Self::put_collection`].
+    pub fn take_collection(&mut self, key: Key<'_>, stays: bool) -> Option<OwnedCollection> {
+        let Entry { expires, version, .. } =
+            self.get_no_touch(key).filter(|entry| entry.is_collection)?;
+        if !stays {
+            self.save_move_source(key);
+        }
+        let collection = self.tables.selected.take_collection(key.hash, key.bytes)?;
+        if !stays {
+            self.remove_saved(key);
+            return Some(collection);
+        }
+        let copy = collection.clone();
+        self.tables.put_collection(key.hash, key.bytes, collection, expires, version);
+        Some(copy)
+    }
+
+    /// Replaces any value of `key` with a collection. All its elements are replicated.
+    pub fn put_collection(
+        &mut self,
+        key: Key<'_>,
+        collection: OwnedCollection,
+        expires: Option<UnixMillis>,
+    ) {
+        if !self.remove(key) {
+            self.save(key);
+        }
+        if let Some(changes) = self.changes.as_mut().filter(|changes| !changes.too_long) {
+            collection.read().write(0, CHANGE_BYTES_MAX + 1, &mut changes.operations);
+        }
+        self.put_altered(key, collection, expires);
+        self.save_move_target(key);
+    }
+
+    /// An unpredictable random seed, which differs after each call, change and counted lookup.
+    pub fn seed(&mut self, salt: u64) -> u64 {
+        self.seeds_drawn = self.seeds_drawn.wrapping_add(1);
+        let hits = self.lookups.as_ref().map_or(0, |lookups| lookups.hits);
+        let words = [self.now.0, self.version.packed(), hits, self.seeds_drawn.into(), salt];
+        self.hasher.hash(words.map(u64::to_le_bytes).as_flattened())
+    }
+
+    fn may_create(&self) -> Result<(), CollectionError> {
+        if self.allows_collections { Ok(()) } else { Err(CollectionError::OldMember) }
+    }
+
+    /// Stores an edited collection, and records the buffered operations.
+    fn put_altered(
+        &mut self,
+        key: Key<'_>,
+        collection: OwnedCollection,
+        expires: Option<UnixMillis>,
+    ) {
+        let (kind, is_empty) = (collection.read().kind(), collection.read().is_empty());
+        self.tables.put_collection(key.hash, key.bytes, collection, expires, self.version);
+        self.invalidate_watch(key.hash);
+        if is_empty {
+            self.record_change(key.hash, &Record::Delete(key.bytes));
+        } else {
+            self.record_alter(key, kind, expires);
+        }
+        if let Some(changes) = &mut self.changes {
+            changes.clear_operations();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,140 @@
+//! Tests of a slot with collections against a follower and a snapshot in progress.
+
+use piccolo_ring::group::Cursor;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{ClusterId, Version};
+use piccolo_schema::time::UnixMillis;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use crate::apply::apply;
+use crate::collection::{CollectionError, Editor, Kind};
+use crate::keyspace::{Changes, Keyspace};
+use crate::{KeyHasher, Tables};
+
+const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
+
+fn add(editor: &mut Editor<'_>, number: usize) {
+    let (name, len) = (number.to_string().into_bytes(), editor.read().len());
+    match editor.read().kind() {
+        Kind::Hash | Kind::Stream => _ = editor.set(&name, &len.to_le_bytes()),
+        Kind::Set => _ = editor.add(&name),
+        Kind::SortedSet => _ = editor.set_score(&name, len as f64),
+        Kind::List if number % 7 == 1 && len > 0 => editor.replace(number % len, &name),
+        Kind::List => editor.insert([0, len, number % (len + 1)][number % 3], &name),
+    }
+}
+
+fn cut(editor: &mut Editor<'_>, number: usize) {
+    let (len, count) = (editor.read().len(), number % 17);
+    let start = [0, len.saturating_sub(count), number % (len + 1)][number % 3];
+    editor.cut(start..start + count);
+}
+
+fn change(keyspace: &mut Keyspace<'_>, action: u8, key: u8, number: usize) {
+    keyspace.select(Database::of_node(key / 2).unwrap());
+    let names = [[key % 2], [1 - key % 2]];
+    let [key, other] = names.each_ref().map(|name| keyspace.key(name));
+    let any = Kind::ALL[number % Kind::ALL.len()];
+    let kind = keyspace.get_no_touch(key).and_then(|entry| entry.kind());
+    match (action, kind) {
+        (0, _) | (_, None) => keyspace
+            .replace(key, any, |editor| (0..200).for_each(|number| add(editor, number)))
+            .unwrap(),
+        (1, _) if number % 5 == 1 => keyspace.clear_and_keep(),
+        (1, _) => keyspace.put(key, b"string", None),
+        (2, _) => _ = keyspace.remove(key),
+        (3, _) if number % 2 == 1 => keyspace.copy(key, keyspace.database(), other),
+        (3, _) => keyspace.rename(key, keyspace.database(), other),
+        (4..20, _) => _ = keyspace.set_expires(key, (number % 2 == 1).then_some(UnixMillis(9))),
+        (20..80, Some(kind)) => keyspace.alter(key, kind, |editor| cut(editor, number)).unwrap(),
+        (_, Some(kind)) => keyspace.alter(key, kind, |editor| add(editor, number)).unwrap(),
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    #[ignore = "needs more time than `cargo test` has"]
+    fn a_follower_and_a_concurrent_snapshot_equal_the_leader(
+        hash_bits in select(&[u64::MAX, 0xff << 56, 1 << 63]),
+        keys in 1..5_u8,
+        steps in vec((any::<u8>(), 0..12_u8, 0..1000_usize), 400),
+    ) {
+        let (hasher, mut version) = (HASHER.masked(hash_bits), Version::ZERO);
+        let [mut leader, mut follower, mut staged] = [(); 3].map(|()| Tables::new());
+        let receive = |replica: &mut Tables, records: &[u8]| {
+            apply(replica, hasher, &records.to_vec().into(), &mut Vec::new()).unwrap();
+        };
+        let (mut cursor, mut was_inside) = (Cursor::START, false);
+        for (action, key, number) in steps {
+            version = version.next();
+            let (mut changes, now) = (Changes::default(), UnixMillis(0));
+            let mut keyspace = Keyspace::new(&mut leader, hasher, now, version, Some(&mut changes));
+            change(&mut keyspace, action, key % keys, number);
+            receive(&mut follower, &changes.records);
+            receive(&mut staged, &changes.behind_cursor(&leader, &hasher, cursor));
+            let mut chunk = Vec::new();
+            let next = leader.write_chunk(&hasher, cursor, 100, &mut chunk);
+            receive(&mut staged, &chunk);
+            cursor = next.unwrap_or(Cursor::START);
+            was_inside |= cursor.place > 0;
+            if next.is_none() {
+                let installed = std::mem::take(&mut staged);
+                prop_assert_eq!(installed.digest(&hasher), leader.digest(&hasher));
+            }
+        }
+        prop_assert!(was_inside);
+        prop_assert_eq!(follower.digest(&hasher), leader.digest(&hasher));
+    }
+}
+
+#[test]
+fn table_size_tracks_collections_as_they_grow_and_shrink() {
+    let mut tables = Tables::new();
+    let mut keyspace = Keyspace::new(&mut tables, HASHER, UnixMillis(0), Version::ZERO, None);
+    let key = keyspace.key(b"k");
+    keyspace.put(keyspace.key(b"stays"), b"", None);
+    let before = keyspace.slot_bytes();
+    for kind in Kind::ALL {
+        for number in 0..1200 {
+            let edit = if number % 20 == 19 { cut } else { add };
+            keyspace.alter(key, kind, |editor| edit(editor, number)).unwrap();
+            keyspace.set_expires(key, (number % 2 == 1).then_some(UnixMillis(9)));
+            assert_eq!(keyspace.slot_bytes(), before + keyspace.entry_bytes(key).unwrap());
+        }
+        assert!(keyspace.collection(key, kind).unwrap().is_large());
+        keyspace.alter(key, kind, |editor| editor.cut(0..1200)).unwrap();
+        assert_eq!((keyspace.len(), keyspace.slot_bytes()), (1, before));
+    }
+}
+
+#[test]
+fn a_string_of_any_length_replaces_a_collection() {
+    let mut tables = Tables::new();
+    let mut keyspace = Keyspace::new(&mut tables, HASHER, UnixMillis(0), Version::ZERO, None);
+    let key = keyspace.key(b"k");
+    for (members, bytes) in [(1, 4), (200, crate::LONG_VALUE_BYTES_MIN)] {
+        keyspace
+            .replace(key, Kind::Set, |editor| (0..members).for_each(|number| add(editor, number)))
+            .unwrap();
+        keyspace.put(key, &vec![1; bytes], None);
+        assert_eq!(keyspace.string(key).unwrap().unwrap().value, vec![1; bytes]);
+    }
+}
+
+#[test]
+fn with_an_old_member_no_collection_is_created_and_nothing_changes() {
+    let mut tables = Tables::new();
+    let mut keyspace = Keyspace::new(&mut tables, HASHER, UnixMillis(0), Version::ZERO, None)
+        .with_collections(false);
+    let key = keyspace.key(b"k");
+    assert_eq!(
+        keyspace.alter(key, Kind::Set, |editor| editor.add(b"a")),
+        Err(CollectionError::OldMember)
+    );
+    assert_eq!(keyspace.alter(key, Kind::Set, |editor| editor.remove(b"a")), Ok(false));
+    assert!(keyspace.is_empty() && !keyspace.dirty());
+}

@@ -1,0 +1,81 @@
+//! Renames and copies a value to another key of the same slot.
+
+use piccolo_schema::database::Database;
+
+use super::{Key, Keyspace};
+use crate::LONG_VALUE_BYTES_MIN;
+use crate::collection::Collection;
+use crate::record::{Record, Rename};
+
+impl Keyspace<'_> {
+    /// Moves the live entry under `from` to a different key, replacing any value there. The cost
+    /// does not depend on the size of a large value, unless [renames are
+    /// avoided](super::Changes::avoids_renames).
+    pub fn rename(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
+        let Some(entry) = self.get_no_touch(from) else { return };
+        let (expires, is_long) = (entry.expires, entry.value.len() >= LONG_VALUE_BYTES_MIN);
+        let is_large = self.peek(from).is_ok_and(|found| found.is_some_and(Collection::is_large));
+        if !(is_long || is_large) || self.changes.as_ref().is_some_and(|it| it.avoids_renames) {
+            return self.rewrite_under_new_key(from, database, to, false);
+        }
+        // One rename record replaces the records of the individual steps.
+        let mut changes = self.changes.take();
+        if is_long {
+            self.move_string(from, database, to);
+        } else {
+            self.rewrite_under_new_key(from, database, to, false);
+        }
+        if let Some(changes) = &mut changes {
+            let version = self.version;
+            let rename = Rename { key: from.bytes, database, target: to.bytes, expires, version };
+            changes.push(self.database(), from.hash, &Record::Rename(rename));
+            changes.has_rename = !changes.too_long;
+        }
+        self.changes = changes;
+    }
+
+    /// Copies the live entry under `from` to a different key, replacing any value there.
+    pub fn copy(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
+        self.rewrite_under_new_key(from, database, to, true);
+    }
+
+    /// Writes the target as a new value, so that its records contain the whole value.
+    fn rewrite_under_new_key(
+        &mut self,
+        from: Key<'_>,
+        database: Database,
+        to: Key<'_>,
+        stays: bool,
+    ) {
+        let source_database = self.database();
+        let Some(entry) = self.get_no_touch(from) else { return };
+        // Copied, because writing one key may move the entry of the other.
+        let (value, meta, expires) = (entry.value.to_vec(), entry.meta.to_vec(), entry.expires);
+        let collection = self.take_collection(from, stays);
+        if !stays {
+            self.remove(from);
+        }
+        self.select(database);
+        match collection {
+            Some(collection) => self.put_collection(to, collection, expires),
+            None => self.put_meta(to, &value, &meta, expires),
+        }
+        self.select(source_database);
+    }
+
+    fn move_string(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
+        let (source_database, table) = (self.database(), &self.tables.selected);
+        let expires = table.get(from.hash, from.bytes).and_then(|entry| entry.expires);
+        let Some(string) = table.share_string(from.hash, from.bytes) else { return };
+        self.remove_stored(from);
+        self.select(database);
+        self.save(to);
+        self.tables.selected.put_string(to.hash, to.bytes, string, expires, self.version);
+        // As for any long value that is written: the next eviction must not take it first.
+        self.count_use(to);
+        self.select(source_database);
+    }
+}
+
+#[cfg(test)]
+mod tests;

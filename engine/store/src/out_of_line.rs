@@ -1,0 +1,51 @@
+//! Values that are stored out of line: long or growing strings, and large collections.
+
+use piccolo_schema::long_value::{LongValue, StoredValue};
+
+use super::collection::{Collection, LargeCollection};
+
+/// A value in its own allocation, to which its entry points.
+pub(super) enum OutOfLine {
+    String(StoredValue),
+    /// The kind as a byte, and the collection, which is `None` while it is taken out for editing.
+    Collection([u8; 1], Option<Box<LargeCollection>>),
+}
+
+impl OutOfLine {
+    pub(super) fn collection(large: Box<LargeCollection>) -> Self {
+        Self::Collection([Collection::large(&large).kind() as u8], Some(large))
+    }
+
+    /// The bytes that [`Entry::value`](super::Entry::value) exposes.
+    pub(super) fn value(&self) -> &[u8] {
+        match self {
+            Self::String(stored) => stored.value(),
+            Self::Collection(kind, _) => kind,
+        }
+    }
+
+    pub(super) fn string(&self) -> Option<&LongValue> {
+        match self {
+            Self::String(stored) => Some(stored.value()),
+            Self::Collection(..) => None,
+        }
+    }
+
+    pub(super) fn large(&self) -> Option<&LargeCollection> {
+        match self {
+            Self::String(_) => None,
+            Self::Collection(_, large) => large.as_deref(),
+        }
+    }
+
+    /// The total bytes requested from the allocator.
+    #[cold]
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::String(stored) => StoredValue::EXTRA_BYTES + stored.capacity(),
+            Self::Collection(..) => {
+                size_of::<Self>() + self.large().map_or(0, LargeCollection::bytes)
+            }
+        }
+    }
+}

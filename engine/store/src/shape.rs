@@ -1,0 +1,143 @@
+//! The memory layout of an entry.
+//!
+//! An entry is one allocation, without alignment:
+//!
+//! ```text
+//! lengths 2, 4 or 6 | hash bits 2 | version 8 | expiry 8, if any | key | value | metadata, if any
+//! ```
+//!
+//! A small entry without expiry has a 12-byte header, so a 16-byte key and a 100-byte value exactly
+//! fill mimalloc's 128-byte size class. The lengths are one little-endian word: 2 bits for its
+//! width, 1 bit for the expiry, then the lengths of key and value:
+//!
+//! | width | key below | value below |
+//! |---|---|---|
+//! | 2 bytes | 64 bytes | 128 bytes |
+//! | 4 bytes | 2 KiB | 256 KiB |
+//! | 6 bytes | 128 KiB | 128 MiB |
+//!
+//! The fourth width code also means 6 bytes, and that there is metadata: a length byte, then its
+//! bytes. Metadata comes last, so that no other offset depends on it, and reading the key and the
+//! value does not need its length.
+//!
+//! A value of [`LONG_VALUE_BYTES_MIN`] or more is stored out of line, with a pointer in its place.
+//! So is a string that grows in place, whose length is then stored only with the string.
+//!
+//! The top bit of the widest lengths marks a collection. A large collection is stored out of line.
+
+use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
+use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
+
+const VERSION_BYTES: usize = 8;
+const EXPIRES_BYTES: usize = 8;
+const HASH_BYTES: usize = 2;
+
+const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX + 1 < 1 << 27);
+const _: () = assert!(META_BYTES_MAX == u8::MAX as usize);
+
+/// The width code of an entry with metadata.
+const META_CODE: u64 = 3;
+
+/// All of these bits are set in the lengths of a collection, and never all in other lengths.
+const COLLECTION_BITS: u64 = 1 << 47 | 2;
+
+/// The lengths and flags that determine the offsets of an entry's fields.
+#[derive(Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) key_bytes: usize,
+    pub(super) value_bytes: usize,
+    pub(super) expires: bool,
+    /// The size of the lengths word: 2, 4 or 6 bytes.
+    pub(super) width: usize,
+    /// Whether metadata follows the value. Its length is stored there.
+    pub(super) meta: bool,
+    pub(super) is_collection: bool,
+}
+
+impl Shape {
+    /// # Panics
+    ///
+    /// If the key or value exceeds the protocol limits, which are validated on input.
+    pub(super) fn new(key_bytes: usize, value_bytes: usize, expires: bool, meta: bool) -> Self {
+        assert!(key_bytes < 1 << 17 && value_bytes < 1 << 27, "the key or value is too long");
+        let width = match (key_bytes, value_bytes) {
+            (..0x40, ..0x80) if !meta => 2,
+            (..0x800, ..0x4_0000) if !meta => 4,
+            _ => 6,
+        };
+        Self { key_bytes, value_bytes, expires, width, meta, is_collection: false }
+    }
+
+    /// The same lengths for a collection.
+    pub(super) fn for_collection(self) -> Self {
+        Self { width: 6, is_collection: true, ..self }
+    }
+
+    #[inline]
+    pub(super) fn pack(self) -> u64 {
+        let key_bits = match self.width {
+            2 => 6,
+            4 => 11,
+            _ => 17,
+        };
+        let code = if self.meta { META_CODE } else { (self.width as u64) / 2 - 1 };
+        let code = if self.is_collection { code | COLLECTION_BITS } else { code };
+        code | (u64::from(self.expires) << 2)
+            | ((self.key_bytes as u64) << 3)
+            | ((self.value_bytes as u64) << (3 + key_bits))
+    }
+
+    #[inline]
+    pub(super) fn unpack(word: u64) -> Self {
+        // Most entries are short, and for them each shift and mask is a constant.
+        if word.trailing_zeros() >= 2 {
+            return Self { meta: false, is_collection: false, ..Self::unpack_as(word, (2, 6, 7)) };
+        }
+        Self::unpack_as(word, if word & 3 == 1 { (4, 11, 18) } else { (6, 17, 27) })
+    }
+
+    #[inline]
+    fn unpack_as(word: u64, (width, key_bits, value_bits): (usize, u32, u32)) -> Self {
+        let field = |at: u32, bits: u32| ((word >> at) & ((1 << bits) - 1)) as usize;
+        Self {
+            key_bytes: field(3, key_bits),
+            value_bytes: field(3 + key_bits, value_bits),
+            expires: word & 4 != 0,
+            width,
+            meta: word & 3 == META_CODE,
+            is_collection: word & COLLECTION_BITS == COLLECTION_BITS,
+        }
+    }
+
+    #[inline]
+    pub(super) fn version_at(self) -> usize {
+        self.width + HASH_BYTES
+    }
+
+    #[inline]
+    pub(super) fn expires_at(self) -> usize {
+        self.version_at() + VERSION_BYTES
+    }
+
+    #[inline]
+    pub(super) fn key_at(self) -> usize {
+        self.expires_at() + if self.expires { EXPIRES_BYTES } else { 0 }
+    }
+
+    #[inline]
+    pub(super) fn value_at(self) -> usize {
+        self.key_at() + self.key_bytes
+    }
+
+    /// Whether the value is stored out of line, with a pointer in its place.
+    #[inline]
+    pub(super) fn is_out_of_line(self) -> bool {
+        self.value_bytes >= LONG_VALUE_BYTES_MIN
+    }
+
+    /// The end of the entry or, if there is metadata, the offset of its length.
+    #[inline]
+    pub(super) fn value_end(self) -> usize {
+        self.value_at() + if self.is_out_of_line() { size_of::<usize>() } else { self.value_bytes }
+    }
+}

@@ -1,0 +1,54 @@
+//! The size of each database in a shard, except the first, whose size is the rest of the total.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use piccolo_schema::database::Database;
+
+/// A number of entries, and the size of those entries and their tables.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Size {
+    pub entries: usize,
+    pub bytes: usize,
+}
+
+/// Written by the thread that runs the shard, and read by any thread.
+#[derive(Clone, Debug, Default)]
+pub struct DatabaseSizes(Arc<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// Entries and bytes in slots that are led here.
+    led: [[AtomicUsize; 2]; Database::COUNT],
+    unevictable_bytes: AtomicUsize,
+}
+
+impl DatabaseSizes {
+    /// The size of a database in the slots that are led here.
+    pub fn led(&self, database: Database) -> Size {
+        let [entries, bytes] = &self.0.led[usize::from(database.number())];
+        Size { entries: entries.load(Relaxed), bytes: bytes.load(Relaxed) }
+    }
+
+    /// The size of the databases that are never evicted, in led and followed slots.
+    pub fn unevictable_bytes(&self) -> usize {
+        self.0.unevictable_bytes.load(Relaxed)
+    }
+
+    /// Accounts for a change in a table's size.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn count(&self, database: Database, is_led: bool, before: Size, after: Size) {
+        let change = |sum: &AtomicUsize, before, after| {
+            sum.store(sum.load(Relaxed) + after - before, Relaxed);
+        };
+        if !database.is_cache() {
+            change(&self.0.unevictable_bytes, before.bytes, after.bytes);
+        }
+        let led = self.0.led.get(usize::from(database.number()));
+        if let Some([entries, bytes]) = led.filter(|_| is_led && database != Database::FIRST) {
+            change(entries, before.entries, after.entries);
+            change(bytes, before.bytes, after.bytes);
+        }
+    }
+}

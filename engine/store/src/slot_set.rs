@@ -1,0 +1,167 @@
+//! A bitset of slots. Insertion is cheap, because it happens on every change.
+
+use piccolo_schema::ids::Slot;
+
+/// Slots per word.
+const WORD_BITS: usize = 64;
+
+/// A set of slots, iterated in ascending order.
+#[derive(Clone, Debug)]
+pub struct SlotSet {
+    words: Box<[u64]>,
+    len: usize,
+    /// All words before this index are zero.
+    low: usize,
+}
+
+impl Default for SlotSet {
+    fn default() -> Self {
+        Self { words: vec![0; usize::from(Slot::COUNT) / WORD_BITS].into(), len: 0, low: 0 }
+    }
+}
+
+impl SlotSet {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    #[inline]
+    pub fn contains(&self, slot: Slot) -> bool {
+        self.words[slot.index() / WORD_BITS] & bit(slot) != 0
+    }
+
+    #[inline]
+    pub fn insert(&mut self, slot: Slot) {
+        let index = slot.index() / WORD_BITS;
+        self.low = self.low.min(index);
+        let word = &mut self.words[index];
+        self.len += usize::from(*word & bit(slot) == 0);
+        *word |= bit(slot);
+    }
+
+    #[inline]
+    pub fn remove(&mut self, slot: Slot) {
+        let word = &mut self.words[slot.index() / WORD_BITS];
+        self.len -= usize::from(*word & bit(slot) != 0);
+        *word &= !bit(slot);
+    }
+
+    /// Inserts or removes a slot.
+    #[inline]
+    pub fn set(&mut self, slot: Slot, is_member: bool) {
+        if is_member { self.insert(slot) } else { self.remove(slot) }
+    }
+
+    /// Removes and returns the lowest slot.
+    pub fn pop(&mut self) -> Option<Slot> {
+        if self.is_empty() {
+            return None;
+        }
+        let slot = self.first_from(self.low * WORD_BITS)?;
+        self.low = slot.index() / WORD_BITS;
+        self.remove(slot);
+        Some(slot)
+    }
+
+    /// The lowest slot whose index is at least `from`.
+    pub fn first_from(&self, from: usize) -> Option<Slot> {
+        let begin = from / WORD_BITS;
+        let masked = |(index, word): (usize, &u64)| {
+            let low = if index == begin { u64::MAX << (from % WORD_BITS) } else { u64::MAX };
+            (index, word & low)
+        };
+        let mut words = self.words.iter().enumerate().skip(begin).map(masked);
+        words.find(|(_, word)| *word != 0).map(|(index, word)| lowest_slot(index, word))
+    }
+
+    /// Iterates in ascending order.
+    pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
+        std::iter::successors(self.first_from(0), |slot| self.first_from(slot.index() + 1))
+    }
+
+    /// Removes and returns all slots.
+    pub fn take(&mut self) -> Vec<Slot> {
+        let mut slots = Vec::with_capacity(self.len);
+        if self.len > 0 {
+            for (index, word) in self.words.iter_mut().enumerate() {
+                while *word != 0 {
+                    slots.push(lowest_slot(index, *word));
+                    *word &= *word - 1;
+                }
+            }
+        }
+        self.len = 0;
+        slots
+    }
+
+    pub fn clear(&mut self) {
+        self.words.fill(0);
+        self.len = 0;
+    }
+}
+
+impl FromIterator<Slot> for SlotSet {
+    fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> Self {
+        let mut set = Self::default();
+        set.extend(slots);
+        set
+    }
+}
+
+impl Extend<Slot> for SlotSet {
+    fn extend<I: IntoIterator<Item = Slot>>(&mut self, slots: I) {
+        slots.into_iter().for_each(|slot| self.insert(slot));
+    }
+}
+
+#[inline]
+fn bit(slot: Slot) -> u64 {
+    1 << (slot.index() % WORD_BITS)
+}
+
+/// The lowest slot in `word`, which is at `index` and is not zero.
+fn lowest_slot(index: usize, word: u64) -> Slot {
+    Slot::of_hash((index * WORD_BITS) as u16 + word.trailing_zeros() as u16)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_behaves_like_a_btree_set(
+            steps in prop::collection::vec((0..4, 0..300_u16), 0..200)
+        ) {
+            let (mut set, mut oracle) = (SlotSet::default(), BTreeSet::new());
+            for (step, number) in steps {
+                let slot = Slot::of_hash(number);
+                match step {
+                    0 => set.remove(slot),
+                    1 => prop_assert_eq!(set.pop(), oracle.pop_first()),
+                    _ => set.insert(slot),
+                }
+                match step {
+                    0 => drop(oracle.remove(&slot)),
+                    1 => {}
+                    _ => drop(oracle.insert(slot)),
+                }
+                prop_assert_eq!(set.contains(slot), oracle.contains(&slot));
+                prop_assert_eq!(set.len(), oracle.len());
+                prop_assert_eq!(set.first_from(slot.index()), oracle.range(slot..).next().copied());
+            }
+            prop_assert!(set.iter().eq(oracle.iter().copied()));
+            prop_assert_eq!(set.take(), oracle.into_iter().collect::<Vec<_>>());
+            prop_assert!(set.is_empty());
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! The hash table that holds a slot's entries of one database.
+
+mod collections;
+mod expiry;
+mod strings;
+mod uses;
+mod walk;
+
+use std::fmt;
+
+use bytes::Bytes;
+use piccolo_schema::ids::Version;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_schema::long_value::LongValue;
+use piccolo_schema::time::UnixMillis;
+
+use super::Entry;
+use super::content::{Content, Meta, Value};
+use super::directory::Directory;
+use super::out_of_line::OutOfLine;
+use super::part::{ENTRIES_MAX, Part, Vacant};
+use super::record::Patch;
+use expiry::Sweep;
+
+pub use walk::WALK_BITS;
+
+/// A growing string of at least this size gets spare capacity. A shorter one is copied each time.
+const GROWING_BYTES_MIN: usize = 4 << 10;
+
+/// The spare capacity of a growing string: a fraction of its length, so that appends take amortized
+/// constant time. A long string gets a smaller fraction, or a string that just fits the memory
+/// limit would cause every key to be evicted.
+fn spare_bytes(length: usize) -> usize {
+    (length / 8).min(128 << 10).max(length / 32)
+}
+
+/// A hash table of entries. Every `hash` argument must be the hash of the key passed with it, from
+/// the same [`KeyHasher`] that is given to [`Self::walk`] and [`Self::sweep_expired`], which rehash
+/// keys.
+///
+/// An empty table allocates nothing. A lookup reads the table itself, one bucket (or a few adjacent
+/// ones) and one entry; above 3072 entries, also the directory of parts. No write takes longer than
+/// splitting 3072 entries, whatever the size of the table.
+///
+/// [`KeyHasher`]: super::KeyHasher
+#[derive(Default)]
+pub struct SlotTable {
+    parts: Parts,
+    entry_bytes: usize,
+    /// The state of an expiry sweep in progress.
+    sweep: Option<Box<Sweep>>,
+    /// Entries with a time to live.
+    expiring: usize,
+}
+
+const _: () = assert!(size_of::<SlotTable>() == 48);
+
+enum Parts {
+    One(Part),
+    Many(Box<Directory>),
+}
+
+impl SlotTable {
+    /// No entries; allocates nothing.
+    pub const fn new() -> Self {
+        Self { parts: Parts::One(Part::new(0)), entry_bytes: 0, sweep: None, expiring: 0 }
+    }
+
+    /// Number of entries, expired ones included.
+    #[inline]
+    pub fn len(&self) -> usize {
+        match &self.parts {
+            Parts::One(part) => part.len(),
+            Parts::Many(directory) => directory.len(),
+        }
+    }
+
+    /// Whether there are no entries.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The bytes requested from the allocator for the entries and the table.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        let table = match &self.parts {
+            Parts::One(part) => part.bucket_bytes(),
+            Parts::Many(directory) => directory.table_bytes(),
+        };
+        let sweep = if self.sweep.is_some() { size_of::<Sweep>() } else { 0 };
+        self.entry_bytes + table + sweep
+    }
+
+    /// Prefetches the bucket that [`Self::prefetch_entry`] will read.
+    #[inline]
+    pub fn prefetch_bucket(&self, hash: u64) {
+        self.parts.part(hash).prefetch_bucket(hash);
+    }
+
+    /// Prefetches the entry that [`Self::get`] will compare.
+    #[inline]
+    pub fn prefetch_entry(&self, hash: u64) {
+        self.parts.part(hash).prefetch_entry(hash);
+    }
+
+    /// The bytes requested from the allocator for the entry under `key`, expired or not.
+    pub fn entry_bytes_of(&self, hash: u64, key: &[u8]) -> Option<usize> {
+        self.parts.part(hash).entry_bytes_of(hash, key)
+    }
+
+    /// The entry under `key`, expired or not.
+    #[inline]
+    pub fn get(&self, hash: u64, key: &[u8]) -> Option<Entry<'_>> {
+        self.parts.part(hash).get(hash, key)
+    }
+
+    /// Writes a string, replacing any entry under its key. Returns whether the key existed.
+    #[inline]
+    pub fn put(&mut self, hash: u64, entry: &Entry<'_>) -> bool {
+        let Entry { key, value, meta, expires, version, .. } = *entry;
+        let value = Value::Copy(value);
+        self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
+    }
+
+    /// The string under `key`, if it is stored out of line, as it always is from
+    /// [`LONG_VALUE_BYTES_MIN`](super::LONG_VALUE_BYTES_MIN) on.
+    pub fn long_value(&self, hash: u64, key: &[u8]) -> Option<&LongValue> {
+        self.parts.part(hash).handle(hash, key)?.out_of_line()?.string()
+    }
+
+    /// Like [`Self::put`], with `value` as the value, which is not copied if it is long.
+    pub fn put_shared(&mut self, hash: u64, entry: &Entry<'_>, value: Bytes) -> bool {
+        let Entry { key, meta, expires, version, .. } = *entry;
+        let value = Value::Share(value.into());
+        self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
+    }
+
+    /// Writes a string, keeping the metadata of any existing entry. Returns whether the key
+    /// existed.
+    pub fn put_value(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        value: &[u8],
+        expires: Option<UnixMillis>,
+        version: Version,
+    ) -> bool {
+        let value = Value::Copy(value);
+        self.write(hash, key, Content { expires, version, meta: Meta::Keep, value })
+    }
+
+    /// Overwrites part of a string, or of an empty string if the key is absent. The rest is copied
+    /// only if the string outgrows its capacity, or a reply still references it.
+    pub fn patch(&mut self, hash: u64, patch: &Patch<'_>) {
+        let Patch { key, offset, bytes, expires, version } = *patch;
+        let part = offset..offset + bytes.len();
+        if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
+            && handle.entry().expires == expires
+            && handle.change_string(part.end, |string| string[part.clone()].copy_from_slice(bytes))
+        {
+            return handle.set_expiry_and_version(expires, version);
+        }
+        let old = self.get(hash, key).map_or(&b""[..], |entry| entry.value);
+        let length = old.len().max(part.end);
+        let spare = spare_bytes(length).min(VALUE_BYTES_MAX.saturating_sub(length));
+        let mut string = vec![0; length + if length < GROWING_BYTES_MIN { 0 } else { spare }];
+        string.truncate(length);
+        string[..old.len()].copy_from_slice(old);
+        string[part].copy_from_slice(bytes);
+        let value = match length {
+            ..GROWING_BYTES_MIN => Value::Copy(&string),
+            _ => Value::Growing(Box::new(string.into())),
+        };
+        self.write(hash, key, Content { expires, version, meta: Meta::Keep, value });
+    }
+
+    /// Changes only the expiry and version of an entry. Returns whether the entry exists.
+    pub fn set_expires(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        expires: Option<UnixMillis>,
+        version: Version,
+    ) -> bool {
+        if let Some(collection) = self.take_collection(hash, key) {
+            self.put_collection(hash, key, collection, expires, version);
+            return true;
+        }
+        let (entry_bytes, expiring) = (&mut self.entry_bytes, &mut self.expiring);
+        let exists = self.parts.change(hash, |part| {
+            let Ok(handle) = part.find(hash, key) else { return false };
+            if handle.entry().expires.is_some() == expires.is_some() {
+                handle.set_expiry_and_version(expires, version);
+                return true;
+            }
+            let value = match handle.out_of_line() {
+                Some(OutOfLine::String(stored)) => Value::Growing(Box::new(stored.clone())),
+                _ => Value::Copy(handle.entry().value),
+            };
+            let new = handle.replacement(Content { expires, version, meta: Meta::Keep, value });
+            *entry_bytes = *entry_bytes - handle.bytes() + new.bytes();
+            *expiring += usize::from(new.is_expiring());
+            *expiring -= usize::from(handle.is_expiring());
+            *handle = new;
+            true
+        });
+        if exists {
+            self.lower_first_expiry(hash, expires);
+        }
+        exists
+    }
+
+    /// Deletes an entry. Returns whether there was one.
+    pub fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
+        let Some(handle) = self.parts.change(hash, |part| part.remove(hash, key)) else {
+            return false;
+        };
+        self.entry_bytes -= handle.bytes();
+        self.expiring -= usize::from(handle.is_expiring());
+        if self.is_empty() {
+            *self = Self::new();
+        }
+        true
+    }
+
+    /// One step of lazily freeing an unused table: drops at most `entries_max` entries, and returns
+    /// whether the table is now empty. Until then only this method, [`Self::len`] and
+    /// [`Self::bytes`] are meaningful.
+    pub fn drop_step(&mut self, entries_max: usize) -> bool {
+        let (_, bytes) = match &mut self.parts {
+            Parts::One(part) => part.drop_step(entries_max),
+            Parts::Many(directory) => directory.drop_step(entries_max),
+        };
+        self.entry_bytes -= bytes;
+        let empty = self.is_empty();
+        if empty {
+            *self = Self::new();
+        }
+        empty
+    }
+
+    #[inline]
+    fn write(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
+        self.lower_first_expiry(hash, content.expires);
+        match self.parts.part_mut(hash).find(hash, key) {
+            Ok(handle) if handle.fits(&content) => handle.overwrite(content),
+            Ok(handle) => {
+                let new = handle.replacement(content);
+                self.entry_bytes = self.entry_bytes - handle.bytes() + new.bytes();
+                self.expiring += usize::from(new.is_expiring());
+                self.expiring -= usize::from(handle.is_expiring());
+                *handle = new;
+            }
+            Err(vacant) => {
+                self.add(vacant, hash, key, content);
+                return false;
+            }
+        }
+        true
+    }
+
+    fn add(&mut self, vacant: Option<Vacant>, hash: u64, key: &[u8], content: Content<'_>) {
+        let vacant = vacant.unwrap_or_else(|| {
+            self.parts.make_room(hash);
+            self.parts.part(hash).vacant(hash)
+        });
+        self.expiring += usize::from(content.expires.is_some());
+        self.entry_bytes += self.parts.change(hash, |part| part.put(vacant, hash, key, content));
+    }
+}
+
+impl Parts {
+    #[inline]
+    fn part(&self, hash: u64) -> &Part {
+        match self {
+            Self::One(part) => part,
+            Self::Many(directory) => directory.part(hash),
+        }
+    }
+
+    #[inline]
+    fn change<R>(&mut self, hash: u64, change: impl FnOnce(&mut Part) -> R) -> R {
+        match self {
+            Self::One(part) => change(part),
+            Self::Many(directory) => directory.change(hash, change),
+        }
+    }
+
+    /// The first hash of the part of `hash`, and the first hash of the next part.
+    fn bounds(&self, hash: u64) -> (u64, Option<u64>) {
+        match self {
+            Self::One(_) => (0, None),
+            Self::Many(directory) => directory.bounds(hash),
+        }
+    }
+
+    #[cold]
+    fn make_room(&mut self, hash: u64) {
+        match self {
+            Self::One(part) if part.len() < usize::from(ENTRIES_MAX) => part.grow(),
+            Self::One(part) => {
+                let part = std::mem::replace(part, Part::new(0));
+                let mut directory = Box::new(Directory::new(part));
+                if directory.part(hash).is_full() {
+                    directory.change(hash, Part::grow);
+                }
+                *self = Self::Many(directory);
+            }
+            Self::Many(directory) => directory.make_room(hash),
+        }
+    }
+}
+
+impl Default for Parts {
+    fn default() -> Self {
+        Self::One(Part::new(0))
+    }
+}
+
+impl fmt::Debug for SlotTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("SlotTable");
+        shown.field("len", &self.len()).field("bytes", &self.bytes());
+        shown.field("first_expiry", &self.first_expiry()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

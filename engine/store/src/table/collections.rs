@@ -1,0 +1,68 @@
+//! Access to the collections in a table. A collection is edited by taking it out and putting it
+//! back. Taking copies a small collection, and leaves the entry of a large one empty.
+
+use piccolo_schema::ids::Version;
+use piccolo_schema::time::UnixMillis;
+
+use super::SlotTable;
+use crate::collection::{Collection, CollectionError, OwnedCollection, Representation};
+use crate::content::{Content, Meta, Value};
+use crate::out_of_line::OutOfLine;
+
+/// Extra capacity for a small collection that is taken out, enough for most edits.
+const GROWTH_BYTES: usize = 128;
+
+impl SlotTable {
+    /// The collection under `key`, expired or not.
+    ///
+    /// # Errors
+    ///
+    /// The key holds a string.
+    #[inline]
+    pub fn collection(
+        &self,
+        hash: u64,
+        key: &[u8],
+    ) -> Result<Option<Collection<'_>>, CollectionError> {
+        let Some(handle) = self.parts.part(hash).handle(hash, key) else { return Ok(None) };
+        match (handle.out_of_line().and_then(OutOfLine::large), handle.entry()) {
+            (Some(large), _) => Ok(Some(Collection::large(large))),
+            (None, entry) if entry.is_collection => Ok(Some(Collection::small(entry.value))),
+            (None, _) => Err(CollectionError::WrongType),
+        }
+    }
+
+    /// Takes out the collection under `key`, if there is one. Its entry must then be written or
+    /// removed before any other access.
+    pub(crate) fn take_collection(&mut self, hash: u64, key: &[u8]) -> Option<OwnedCollection> {
+        let handle = self.parts.part_mut(hash).find(hash, key).ok()?;
+        if let Some(OutOfLine::Collection(_, large)) = handle.out_of_line_mut() {
+            let large = large.take()?;
+            self.entry_bytes -= large.bytes();
+            return Some(OwnedCollection(Representation::Large(large)));
+        }
+        let entry = Some(handle.entry()).filter(|entry| entry.is_collection)?;
+        let mut packed = Vec::with_capacity(entry.value.len() + GROWTH_BYTES);
+        packed.extend_from_slice(entry.value);
+        Some(OwnedCollection(Representation::Small(packed)))
+    }
+
+    /// Stores a collection under `key`, or deletes the key if the collection is empty.
+    pub(crate) fn put_collection(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        collection: OwnedCollection,
+        expires: Option<UnixMillis>,
+        version: Version,
+    ) {
+        let content = |value| Content { expires, version, meta: Meta::Set(b""), value };
+        match collection.0 {
+            _ if collection.read().is_empty() => self.remove(hash, key),
+            Representation::Small(ref packed) => {
+                self.write(hash, key, content(Value::Small(packed)))
+            }
+            Representation::Large(large) => self.write(hash, key, content(Value::Large(large))),
+        };
+    }
+}

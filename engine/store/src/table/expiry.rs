@@ -1,0 +1,126 @@
+//! Active expiry in a table: a lower bound on the earliest expiry, and the sweep for expired
+//! entries.
+
+use piccolo_schema::time::UnixMillis;
+
+use super::{Parts, SlotTable};
+use crate::KeyHasher;
+
+/// The state of a sweep that has not reached the end of the table.
+pub(super) struct Sweep {
+    /// Entries with lower hashes have been examined.
+    cursor: u64,
+    /// The earliest expiry among the examined entries in the part of `cursor`.
+    first_expiry: u64,
+}
+
+impl SlotTable {
+    /// Number of entries with a time to live, expired ones included.
+    pub fn expiring(&self) -> usize {
+        self.expiring
+    }
+
+    /// A lower bound on the earliest expiry; `None` if no entry expires.
+    #[inline]
+    pub fn first_expiry(&self) -> Option<UnixMillis> {
+        let first = match &self.parts {
+            Parts::One(part) => part.first_expiry(),
+            Parts::Many(directory) => directory.first_expiry(),
+        };
+        if first == u64::MAX { None } else { Some(UnixMillis(first)) }
+    }
+
+    /// Passes the hash and key of each entry that has expired by `now` to `take`. Examines about
+    /// `entries_max` entries from where the last call stopped, and stops at the end of the table.
+    /// The caller deletes them; otherwise the next round finds them again. Returns the number of
+    /// entries examined, where a skipped part counts as one.
+    ///
+    /// After a full round without changes, [`Self::first_expiry`] is exact, with one exception: a
+    /// part of a large table is skipped if its own bound is after `now`, so the result may be a
+    /// bound between `now` and the earliest expiry. Either way it is after `now` if no expired
+    /// entry is left.
+    pub fn sweep_expired(
+        &mut self,
+        hasher: &KeyHasher,
+        now: UnixMillis,
+        entries_max: usize,
+        mut take: impl FnMut(u64, &[u8]),
+    ) -> usize {
+        let begin = Sweep { cursor: 0, first_expiry: u64::MAX };
+        let mut sweep = self.sweep.take().map_or(begin, |sweep| *sweep);
+        let entries_max = entries_max.max(1);
+        let mut left = entries_max;
+        loop {
+            let (first, next_part) = self.parts.bounds(sweep.cursor);
+            let skip = sweep.cursor == first
+                && matches!(self.parts, Parts::Many(_))
+                && self.parts.part(first).first_expiry() > now.0;
+            if skip {
+                left = left.saturating_sub(1);
+            } else if let Some(at) = self.sweep_part(hasher, now, &mut sweep, &mut left, &mut take)
+            {
+                sweep.cursor = at;
+                break;
+            } else {
+                let exact = sweep.first_expiry;
+                self.parts.change(first, |part| part.set_first_expiry(exact));
+            }
+            sweep.first_expiry = u64::MAX;
+            let Some(next_part) = next_part else {
+                if let Parts::Many(directory) = &mut self.parts {
+                    directory.recompute_first_expiry();
+                }
+                return entries_max - left;
+            };
+            sweep.cursor = next_part;
+            if left == 0 {
+                break;
+            }
+        }
+        self.sweep = Some(Box::new(sweep));
+        entries_max - left
+    }
+
+    /// Sweeps the rest of one part. Returns the hash to resume from; `None` if the part is
+    /// finished.
+    fn sweep_part(
+        &self,
+        hasher: &KeyHasher,
+        now: UnixMillis,
+        sweep: &mut Sweep,
+        left: &mut usize,
+        take: &mut impl FnMut(u64, &[u8]),
+    ) -> Option<u64> {
+        let part = self.parts.part(sweep.cursor);
+        let mut position = part.position(sweep.cursor);
+        let mut group = Vec::new();
+        while let Some(next) = part.collect_run(position, &mut group) {
+            for entry in group.iter().filter_map(|index| part.entry(*index)) {
+                let Some(expiry) = entry.expires else { continue };
+                sweep.first_expiry = sweep.first_expiry.min(expiry.0);
+                if expiry <= now {
+                    take(hasher.hash(entry.key), entry.key);
+                }
+            }
+            position = next;
+            *left = left.saturating_sub(group.len());
+            if *left == 0 {
+                let (first, _) = self.parts.bounds(sweep.cursor);
+                return part.first_hash(position).map(|hash| first | hash);
+            }
+        }
+        None
+    }
+
+    #[inline]
+    pub(super) fn lower_first_expiry(&mut self, hash: u64, expires: Option<UnixMillis>) {
+        let Some(UnixMillis(at)) = expires else { return };
+        self.parts.change(hash, |part| part.set_first_expiry(part.first_expiry().min(at)));
+        if let Parts::Many(directory) = &mut self.parts {
+            directory.lower_first_expiry(at);
+        }
+        if let Some(sweep) = &mut self.sweep {
+            sweep.first_expiry = sweep.first_expiry.min(at);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Iteration over a table in hash order, for SCAN and snapshots.
+
+use super::SlotTable;
+use crate::raw::Handle;
+use crate::{Entry, KeyHasher};
+
+/// The top hash bits that a SCAN cursor holds. With 25 million entries in one slot, about 24
+/// entries share each value.
+pub const WALK_BITS: u32 = 20;
+
+/// The mask of those bits.
+const WALK_MASK: u64 = !(u64::MAX >> WALK_BITS);
+
+/// How many buckets ahead a walk prefetches entries.
+const PREFETCH_BUCKETS: usize = 16;
+
+impl SlotTable {
+    /// Visits entries in hash order, starting at hash `from`, until `visit` returns false. Entries
+    /// with equal hashes are always visited together. Returns the hash to resume from; `None` at
+    /// the end. Beyond the visits it costs at most one sort of a part (4096 entries), and usually
+    /// one sort of a few entries.
+    pub fn walk(
+        &self,
+        hasher: &KeyHasher,
+        from: u64,
+        visit: impl FnMut(u64, Entry<'_>) -> bool,
+    ) -> Option<u64> {
+        self.walk_by(u64::MAX, hasher, from, visit)
+    }
+
+    /// A [`Self::walk`] whose result fits into a cursor: entries that share the top [`WALK_BITS`]
+    /// of their hash are visited together, and no other bits of the result are set.
+    pub fn walk_in_steps(
+        &self,
+        hasher: &KeyHasher,
+        from: u64,
+        visit: impl FnMut(u64, Entry<'_>) -> bool,
+    ) -> Option<u64> {
+        self.walk_by(WALK_MASK, hasher, from, visit)
+    }
+
+    /// Visits all entries in arbitrary order, which avoids hashing and sorting them. Meant for a
+    /// table that fits into the CPU cache.
+    pub(crate) fn visit_all(&self, mut visit: impl FnMut(Entry<'_>)) {
+        for at in std::iter::successors(Some(0), |at| self.parts.bounds(*at).1) {
+            let part = self.parts.part(at);
+            part.handles().for_each(Handle::prefetch_for_copy);
+            part.handles().map(Handle::entry).for_each(&mut visit);
+        }
+    }
+
+    fn walk_by(
+        &self,
+        mask: u64,
+        hasher: &KeyHasher,
+        from: u64,
+        mut visit: impl FnMut(u64, Entry<'_>) -> bool,
+    ) -> Option<u64> {
+        let (mut at, mut stopped_at) = (from, None);
+        let (mut group, mut sorted) = (Vec::new(), Vec::new());
+        loop {
+            let part = self.parts.part(at);
+            let mut position = part.position(at);
+            let mut fetched = position;
+            while let Some(next) = part.collect_run(position, &mut group) {
+                part.prefetch_entries(fetched..next + PREFETCH_BUCKETS);
+                fetched = next + PREFETCH_BUCKETS;
+                position = next;
+                sorted.clear();
+                let entries = group.iter().filter_map(|index| part.entry(*index));
+                sorted.extend(entries.map(|entry| (hasher.hash(entry.key), entry)));
+                sorted.sort_unstable_by_key(|(hash, _)| *hash);
+                for (hash, entry) in sorted.drain(..).filter(|(hash, _)| *hash >= from) {
+                    let prefix = hash & mask;
+                    if stopped_at.is_some_and(|at| at != prefix) {
+                        return Some(prefix);
+                    }
+                    if !visit(hash, entry) {
+                        stopped_at = Some(prefix);
+                    }
+                }
+            }
+            at = self.parts.bounds(at).1?;
+        }
+    }
+}

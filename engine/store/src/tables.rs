@@ -1,0 +1,155 @@
+//! The entries of one slot: a table for each database that has entries in it.
+
+mod chunks;
+mod renames;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
+use piccolo_schema::time::UnixMillis;
+
+use super::collection::OwnedCollection;
+use super::watches::Watches;
+use super::{KeyHasher, SlotTable};
+
+/// The tables of one slot. The table of the *selected* database is stored inline, not behind a
+/// pointer, so that a workload on one database pays nothing for the others.
+#[derive(Debug, Default)]
+#[repr(C)]
+pub struct Tables {
+    /// The other tables. None of them is empty, and neither is the list.
+    #[expect(clippy::box_collection, reason = "one word instead of three in every slot")]
+    unselected: Option<Box<Vec<(Database, SlotTable)>>>,
+    database: Database,
+    had_collections: bool,
+    pub selected: SlotTable,
+    /// Not replicated, and not counted as memory of entries.
+    pub watches: Option<Box<Watches>>,
+}
+
+impl Tables {
+    /// No entries; allocates nothing.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The selected database.
+    #[inline]
+    pub fn database(&self) -> Database {
+        self.database
+    }
+
+    /// Selects a database and returns its table.
+    #[inline]
+    pub fn select(&mut self, database: Database) -> &mut SlotTable {
+        if self.database != database {
+            self.switch(database);
+        }
+        &mut self.selected
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn switch(&mut self, to: Database) {
+        let wanted = self.unselected.as_mut().and_then(|unselected| {
+            let at = unselected.iter().position(|(database, _)| *database == to)?;
+            Some(unselected.swap_remove(at).1)
+        });
+        let before = std::mem::replace(&mut self.selected, wanted.unwrap_or_default());
+        if before.is_empty() {
+            self.unselected.take_if(|unselected| unselected.is_empty());
+        } else {
+            let unselected = self.unselected.get_or_insert_default();
+            unselected.reserve_exact(1);
+            unselected.push((self.database, before));
+        }
+        self.database = to;
+    }
+
+    /// Whether the first database is selected, and no other has entries.
+    #[inline]
+    pub(super) fn has_only_first_database(&self) -> bool {
+        self.unselected.is_none() && self.database == Database::FIRST
+    }
+
+    /// Every non-empty table, in arbitrary order.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = (Database, &SlotTable)> {
+        let unselected = self.unselected.as_deref().map_or(&[][..], Vec::as_slice);
+        let selected = (!self.selected.is_empty()).then_some((self.database, &self.selected));
+        selected.into_iter().chain(unselected.iter().map(|(database, table)| (*database, table)))
+    }
+
+    /// The lowest non-empty database whose number is at least `number`.
+    pub fn next_from(&self, number: u8) -> Option<Database> {
+        self.iter().map(|(database, _)| database).filter(|next| next.number() >= number).min()
+    }
+
+    /// The number of client keys, including expired ones and excluding scripts.
+    pub fn len(&self) -> usize {
+        self.iter()
+            .filter(|(database, _)| *database != Database::SCRIPTS)
+            .map(|(_, table)| table.len())
+            .sum()
+    }
+
+    /// Whether there are neither keys nor scripts.
+    pub fn is_empty(&self) -> bool {
+        self.selected.is_empty() && self.unselected.is_none()
+    }
+
+    /// Bytes of all [tables](SlotTable::bytes).
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.iter().map(|(_, table)| table.bytes()).sum()
+    }
+
+    /// A lower bound on the earliest expiry in any table.
+    #[inline]
+    pub fn first_expiry(&self) -> Option<UnixMillis> {
+        match self.unselected {
+            None => self.selected.first_expiry(),
+            Some(_) => self.iter().filter_map(|(_, table)| table.first_expiry()).min(),
+        }
+    }
+
+    /// Takes all entries out of the selected table.
+    pub(crate) fn take_selected(&mut self) -> Self {
+        Self { selected: std::mem::take(&mut self.selected), ..Self::default() }
+    }
+
+    /// One [step of lazy freeing](SlotTable::drop_step). Returns whether all tables are now empty.
+    pub fn drop_step(&mut self, entries_max: usize) -> bool {
+        if self.selected.drop_step(entries_max)
+            && let Some(next) = self.next_from(0)
+        {
+            self.select(next);
+        }
+        self.is_empty()
+    }
+
+    /// Stores a collection under `key` in the selected table, or deletes the key if it is empty.
+    pub(crate) fn put_collection(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        collection: OwnedCollection,
+        expires: Option<UnixMillis>,
+        version: Version,
+    ) {
+        self.had_collections = true;
+        self.selected.put_collection(hash, key, collection, expires, version);
+    }
+
+    /// Whether any key holds a collection. May scan all entries if the slot has ever held one.
+    pub fn has_collections(&self, hasher: &KeyHasher) -> bool {
+        self.had_collections
+            && self.iter().any(|(_, table)| {
+                let mut is_found = false;
+                table.walk(hasher, 0, |_, entry| {
+                    is_found |= entry.is_collection;
+                    !is_found
+                });
+                is_found
+            })
+    }
+}

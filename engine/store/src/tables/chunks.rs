@@ -1,0 +1,161 @@
+//! Serializes a slot as records, chunk by chunk while it changes, for snapshots and checkpoints.
+//!
+//! Entries are written in hash order. The receiver also gets every change to keys below the cursor.
+//! A large collection counts as below the cursor from its first chunk on. So the receiver always
+//! has a subset of its current elements, including all those before the cursor's place.
+
+use piccolo_ring::group::Cursor;
+use piccolo_schema::database::Database;
+
+use super::Tables;
+use crate::collection::Collection;
+use crate::record::{Alter, Record};
+use crate::{Entry, KeyHasher, SlotTable};
+
+impl Tables {
+    /// Appends about `bytes_aim` bytes of records, from all databases. Returns the cursor of the
+    /// next chunk; `None` at the end.
+    pub fn write_chunk(
+        &self,
+        hasher: &KeyHasher,
+        from: Cursor,
+        bytes_aim: usize,
+        to: &mut Vec<u8>,
+    ) -> Option<Cursor> {
+        let mut chunk = Chunk { hasher, bytes_aim, to, operations: Vec::new(), unfinished: None };
+        let end = if from.place > 0 {
+            self.iter().for_each(|source| chunk.resume_collections(source, from));
+            Some(from.below)
+        } else if from.below == 0 && self.bytes() <= bytes_aim {
+            self.iter()
+                .for_each(|source| source.1.visit_all(|entry| chunk.write(source, entry, None)));
+            None
+        } else if self.unselected.is_none() {
+            self.selected.walk(hasher, from.below, |hash, entry| {
+                chunk.write(
+                    (self.database, &self.selected),
+                    entry,
+                    hash.checked_add(1).map(Cursor::from),
+                );
+                chunk.to.len() < bytes_aim
+            })
+        } else {
+            self.write_all_tables(&mut chunk, from.below)
+        };
+        chunk.unfinished.or(end.map(Cursor::from))
+    }
+
+    /// Writes the entries of several tables up to a common hash, and returns that hash.
+    fn write_all_tables(&self, chunk: &mut Chunk<'_>, from: u64) -> Option<u64> {
+        let (hasher, share) = (chunk.hasher, chunk.bytes_aim / self.iter().count());
+        let end = self.iter().filter_map(|(_, table)| hash_after(table, hasher, from, share)).min();
+        for source in self.iter() {
+            source.1.walk(hasher, from, |hash, entry| {
+                let is_inside = end.is_none_or(|end| hash < end);
+                if is_inside {
+                    chunk.write(
+                        source,
+                        entry,
+                        end.filter(|end| hash + 1 == *end).map(Cursor::from),
+                    );
+                }
+                is_inside
+            });
+        }
+        end
+    }
+
+    /// A digest of all entries that does not depend on the order in which they were written.
+    pub fn digest(&self, hasher: &KeyHasher) -> u64 {
+        let (mut sum, mut bytes) = (0_u64, Vec::new());
+        for (database, table) in self.iter() {
+            table.walk(hasher, 0, |_, entry| {
+                bytes.clear();
+                match collection_of(table, hasher, entry) {
+                    Some(collection) => {
+                        let digest = collection.digest(hasher).to_le_bytes();
+                        alter_record(entry, collection, &digest).write_in(database, &mut bytes);
+                    }
+                    None => Record::Put(entry).write_in(database, &mut bytes),
+                }
+                sum = sum.wrapping_add(hasher.hash(&bytes));
+                true
+            });
+        }
+        sum
+    }
+}
+
+type Source<'a> = (Database, &'a SlotTable);
+
+/// A chunk that is being written.
+struct Chunk<'a> {
+    hasher: &'a KeyHasher,
+    bytes_aim: usize,
+    to: &'a mut Vec<u8>,
+    operations: Vec<u8>,
+    /// Where to resume the collections that did not fit. Their keys share one hash, as the same key
+    /// does in several databases. The lowest place wins, since sending an element twice is
+    /// harmless.
+    unfinished: Option<Cursor>,
+}
+
+impl Chunk<'_> {
+    /// Writes an entry: whole, or from the place of `inside`, a cursor directly after its key.
+    #[inline]
+    fn write(&mut self, (database, table): Source<'_>, entry: Entry<'_>, inside: Option<Cursor>) {
+        let Some(collection) = collection_of(table, self.hasher, entry) else {
+            return Record::Put(entry).write_in(database, self.to);
+        };
+        let (from, bytes_aim) =
+            inside.map_or((0, usize::MAX), |cursor| (cursor.place, self.bytes_aim));
+        self.operations.clear();
+        let next = collection.write(from, bytes_aim, &mut self.operations);
+        alter_record(entry, collection, &self.operations).write_in(database, self.to);
+        let next = inside.zip(next).map(|(cursor, place)| Cursor { place, ..cursor });
+        self.unfinished = self.unfinished.into_iter().chain(next).min();
+    }
+
+    fn resume_collections(&mut self, source: Source<'_>, from: Cursor) {
+        let hasher = self.hasher;
+        source.1.walk(hasher, from.below - 1, |hash, entry| {
+            if hash < from.below
+                && collection_of(source.1, hasher, entry).is_some_and(Collection::is_large)
+            {
+                self.write(source, entry, Some(from));
+            }
+            false
+        });
+    }
+}
+
+pub(super) fn alter_record<'a>(
+    entry: Entry<'a>,
+    collection: Collection<'_>,
+    operations: &'a [u8],
+) -> Record<'a> {
+    let Entry { key, expires, version, .. } = entry;
+    Record::Alter(Alter { key, kind: collection.kind(), operations, expires, version })
+}
+
+#[inline]
+pub(super) fn collection_of<'a>(
+    table: &'a SlotTable,
+    hasher: &KeyHasher,
+    entry: Entry<'_>,
+) -> Option<Collection<'a>> {
+    entry.is_collection.then(|| table.collection(hasher.hash(entry.key), entry.key).ok()?)?
+}
+
+/// The hash just after the next `bytes` bytes of entries; `None` if fewer remain.
+fn hash_after(table: &SlotTable, hasher: &KeyHasher, from: u64, mut bytes: usize) -> Option<u64> {
+    let mut last = None;
+    table.walk(hasher, from, |hash, entry| {
+        let value_bytes =
+            collection_of(table, hasher, entry).map_or(entry.value.len(), Collection::bytes);
+        bytes = bytes.saturating_sub(entry.key.len() + value_bytes);
+        last = (bytes == 0).then_some(hash);
+        last.is_none()
+    });
+    last?.checked_add(1)
+}

@@ -1,0 +1,69 @@
+//! WATCH records for keys whose entry cannot show whether they were modified: absent keys, which
+//! have no version, and streams, whose version also advances with consumer group activity.
+//!
+//! Only the leader has these records. Dropping one is always safe: its transaction aborts.
+
+use std::collections::BTreeMap;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Term;
+
+/// The keys that are unmodified since they were watched, by database and hash.
+#[derive(Debug, Default)]
+pub struct Watches {
+    /// Records of another term are invalid: another leader may have modified their keys.
+    term: Term,
+    records: BTreeMap<(Database, u64), Record>,
+    /// Records that became recent since [`Self::take_renewed`].
+    renewed: usize,
+}
+
+#[derive(Debug)]
+struct Record {
+    token: u64,
+    /// Whether the key was watched since [`Watches::age`].
+    is_recent: bool,
+}
+
+impl Watches {
+    /// Returns the token of the key's record, which is `token` if the record is new.
+    pub(crate) fn register(&mut self, term: Term, key: (Database, u64), token: u64) -> u64 {
+        if std::mem::replace(&mut self.term, term) != term {
+            self.records.clear();
+        }
+        let record = self.records.entry(key).or_insert(Record { token, is_recent: false });
+        self.renewed += usize::from(!std::mem::replace(&mut record.is_recent, true));
+        record.token
+    }
+
+    /// The token of the key's record, if it has a valid one.
+    pub(crate) fn token(&self, term: Term, key: (Database, u64)) -> Option<u64> {
+        self.records.get(&key).filter(|_| self.term == term).map(|record| record.token)
+    }
+
+    /// Drops the record of a modified key.
+    #[inline(never)]
+    pub(crate) fn invalidate(&mut self, key: (Database, u64)) {
+        self.records.remove(&key);
+    }
+
+    /// Drops the records of `database` whose hash satisfies `is_modified`.
+    pub(crate) fn invalidate_if(&mut self, database: Database, is_modified: impl Fn(u64) -> bool) {
+        self.records.retain(|(of, hash), _| *of != database || !is_modified(*hash));
+    }
+
+    /// Number of records.
+    pub fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Number of records that were added or watched again since the last call.
+    pub fn take_renewed(&mut self) -> usize {
+        std::mem::take(&mut self.renewed)
+    }
+
+    /// Drops the records of keys that were not watched since the last call.
+    pub fn age(&mut self) {
+        self.records.retain(|_, record| std::mem::take(&mut record.is_recent));
+    }
+}

@@ -1,0 +1,41 @@
+//! Singular and plural forms in messages.
+
+/// The count, followed by the singular or the plural phrase.
+pub fn count_phrase(count: usize, singular: &str, plural: &str) -> String {
+    match count {
+        1 => format!("1 {singular}"),
+        count => format!("{count} {plural}"),
+    }
+}
+
+/// A list of names, followed by the singular or the plural phrase.
+pub fn names_phrase(names: &[String], singular: &str, plural: &str) -> String {
+    match names {
+        [] => plural.to_owned(),
+        [name] => format!("{name} {singular}"),
+        _ => format!("{} {plural}", join_names(names)),
+    }
+}
+
+/// Joins names as in a sentence: "a, b and c".
+pub fn join_names(names: &[String]) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => names.concat(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_count_of_one_is_singular() {
+        let texts =
+            [0, 1, 2].map(|count| count_phrase(count, "member is gone", "members are gone"));
+        assert_eq!(texts, ["0 members are gone", "1 member is gone", "2 members are gone"]);
+        let names = ["a", "b", "c"].map(str::to_owned);
+        let texts = [1, 2, 3].map(|count| names_phrase(&names[..count], "is gone", "are gone"));
+        assert_eq!(texts, ["a is gone", "a and b are gone", "a, b and c are gone"]);
+    }
+}

@@ -1,0 +1,89 @@
+//! Backup of a data directory, whether or not its node is running.
+//!
+//! Segments are append-only, and an open segment stays readable after the node deletes it. So the
+//! backup is the WAL as of the moment its segments were opened, and needs no help from the node.
+
+use piccolo_schema::ids::NodeId;
+
+use super::directory::Directory;
+use super::error::DiskError;
+use super::node_file::NodeFile;
+use super::reader::Reader;
+use super::segment::{SEGMENT_HEADER_BYTES, segment_name};
+
+/// Size of the copy buffer.
+const COPY_BYTES: u64 = 1 << 20;
+
+/// A verified WAL, held open to be copied.
+#[derive(Debug)]
+pub struct Backup {
+    pub node: NodeFile,
+    reader: Reader,
+    /// For each segment that will be copied: the offset at which its verified blocks end.
+    ends: Vec<u64>,
+    /// The damage that stopped verification before the end of the WAL.
+    pub damage: Option<DiskError>,
+}
+
+impl Backup {
+    /// Opens a WAL and verifies the checksum of every block.
+    pub fn verify(source: &mut impl Directory) -> Result<Self, DiskError> {
+        let (node, mut reader) = loop {
+            let node = NodeFile::read(source)?.ok_or(DiskError::Unused)?;
+            let reader = Reader::open(source, &node)?;
+            // Retry if a rewrite has just finished and deleted segments, or the format has changed.
+            let is_same = |it: NodeFile| it.segments == node.segments && it.format == node.format;
+            if NodeFile::read(source)?.is_some_and(is_same) {
+                break (node, reader);
+            }
+        };
+        if node.segments.is_empty() {
+            return Err(DiskError::Unused);
+        }
+        let has_any = !reader.segments.is_empty();
+        let mut ends = Vec::new();
+        let damage = loop {
+            let has_more = reader.next(source).map(|items| items.is_some());
+            ends.resize(reader.segment_index + 1, SEGMENT_HEADER_BYTES as u64);
+            ends[reader.segment_index] = reader.at;
+            match has_more {
+                Ok(true) => {}
+                Ok(false) => break None,
+                Err(error) if error.is_damage() && has_any => break Some(error),
+                Err(error) => return Err(error),
+            }
+        };
+        Ok(Self { node, reader, ends, damage })
+    }
+
+    /// Copies all verified blocks and fsyncs them. Returns the number of bytes copied. An error
+    /// that [is damage](DiskError::is_damage) comes from the source.
+    pub fn copy(
+        &mut self,
+        source: &mut impl Directory,
+        target: &mut impl Directory,
+    ) -> Result<u64, DiskError> {
+        let (mut buffer, mut copied) = (vec![0; COPY_BYTES as usize], 0);
+        for (segment, &bytes) in self.reader.segments.iter().zip(&self.ends) {
+            let name = segment_name(segment.header.number);
+            for at in (0..bytes).step_by(buffer.len()) {
+                let part = &mut buffer[..COPY_BYTES.min(bytes - at) as usize];
+                source
+                    .read(&name, at, part)
+                    .map_err(|error| DiskError::from_read_error(error, name.clone(), at))?;
+                target.write(&name, at, part)?;
+            }
+            target.sync(&name)?;
+            target.close(&name);
+            source.close(&name);
+            (copied, self.node.segments.end) = (copied + bytes, segment.header.number + 1);
+        }
+        // The `node` file is written last, so that no node starts on an incomplete backup.
+        target.sync_names()?;
+        self.node.durable_block = self.reader.next_block - 1;
+        // The source may be used again before the backup is.
+        self.node.process = Some(NodeId::NONE);
+        self.node.write(target)?;
+        Ok(copied)
+    }
+}

@@ -1,0 +1,50 @@
+//! Inactive replicas: slot data that a shard keeps while it is not in the slot's group. The data
+//! comes from the WAL or from a dropped replica, and never votes. If a slot has no active replica
+//! left, it recovers from its most advanced inactive replica.
+
+use std::collections::BTreeMap;
+
+use piccolo_schema::ids::Slot;
+use piccolo_store::Tables;
+
+use super::position::SlotPosition;
+
+/// The inactive replicas of one shard.
+#[derive(Debug, Default)]
+pub struct InactiveReplicas {
+    replicas: BTreeMap<Slot, InactiveReplica>,
+    bytes: usize,
+}
+
+/// The entries and position of one inactive replica.
+#[derive(Debug)]
+pub struct InactiveReplica {
+    pub position: SlotPosition,
+    pub table: Tables,
+}
+
+impl InactiveReplicas {
+    /// Adds the replica of a slot that has no inactive replica here yet.
+    pub fn put(&mut self, slot: Slot, replica: InactiveReplica) {
+        self.bytes += replica.table.bytes();
+        let before = self.replicas.insert(slot, replica);
+        debug_assert!(before.is_none(), "{slot:?} already has an inactive replica");
+    }
+
+    pub fn get(&self, slot: Slot) -> Option<&InactiveReplica> {
+        self.replicas.get(&slot)
+    }
+
+    pub fn take(&mut self, slot: Slot) -> Option<InactiveReplica> {
+        self.replicas.remove(&slot).inspect(|replica| self.bytes -= replica.table.bytes())
+    }
+
+    pub fn len(&self) -> usize {
+        self.replicas.len()
+    }
+
+    /// The total size of all their entries.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

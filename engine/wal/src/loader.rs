@@ -1,0 +1,80 @@
+//! Opens a data directory at startup: its WAL is read for replay, then handed to the writer.
+
+use piccolo_gossip::Roster;
+use piccolo_schema::ids::NodeId;
+
+use super::directory::Directory;
+use super::error::DiskError;
+use super::message::ReplayBatch;
+use super::node_file::NodeFile;
+use super::policy::SyncPolicy;
+use super::reader::Reader;
+use super::segment::SEGMENT_HEADER_BYTES;
+use super::space::segment_bytes;
+use super::writer::{SegmentChain, Writer};
+
+/// A data directory whose WAL is being read. Nothing in it has been modified yet.
+#[derive(Debug)]
+pub struct WalLoader<D> {
+    directory: D,
+    pub node: NodeFile,
+    pub reader: Reader,
+    /// The target size of new segments, which is also the node's limit on unsynced bytes.
+    pub segment_bytes: u64,
+}
+
+impl<D: Directory> WalLoader<D> {
+    /// Opens the directory. If no node has used it, it will belong to the node called `name`.
+    ///
+    /// # Errors
+    ///
+    /// Its files are missing or damaged, or belong to another node or a newer release.
+    pub fn new(mut directory: D, name: &str) -> Result<Self, DiskError> {
+        let node = NodeFile::read(&mut directory)?.unwrap_or_else(|| NodeFile::blank(name));
+        let reader = Reader::open(&mut directory, &node)?.require_all_segments()?;
+        let segment_bytes = segment_bytes(directory.free_bytes()? + reader.bytes());
+        Ok(Self { directory, node, reader, segment_bytes })
+    }
+
+    /// The persisted cluster id and members; empty if the directory is new.
+    pub fn roster(&self) -> &Roster {
+        &self.node.roster
+    }
+
+    /// The id for a process that opens this directory: `random`, with a reference to the last
+    /// process that started on it.
+    pub fn next_id(&self, random: NodeId) -> NodeId {
+        let last_writer = self.reader.segments.last().map(|last| last.header.instance);
+        let last = self.node.process.or(last_writer).filter(|last| last.is_some());
+        last.map_or(random, |last| random.following(last))
+    }
+
+    /// Whether anything was ever written to its log.
+    pub fn has_entries(&self) -> bool {
+        self.reader.segments.iter().any(|segment| segment.bytes > SEGMENT_HEADER_BYTES as u64)
+    }
+
+    /// The next batch of WAL items, for all shards; `None` at the end of the WAL.
+    ///
+    /// # Errors
+    ///
+    /// The WAL is damaged, or the disk fails.
+    pub fn next_batch(&mut self) -> Result<Option<ReplayBatch>, DiskError> {
+        self.reader.next_batch(&mut self.directory)
+    }
+
+    /// Creates the writer that appends to the WAL. `shards` is 0 if keys are not persisted.
+    ///
+    /// # Errors
+    ///
+    /// The files that were read cannot be fsynced, or this start cannot be recorded.
+    pub fn into_writer(
+        self,
+        instance: NodeId,
+        policy: SyncPolicy,
+        shards: u16,
+    ) -> Result<Writer<D>, DiskError> {
+        let chain = SegmentChain::resume(self.directory, self.node, &self.reader, instance)?;
+        Ok(Writer::new(chain, policy, self.segment_bytes, shards))
+    }
+}

@@ -1,0 +1,180 @@
+//! The `node` file, the manifest of a data directory: the node's name, its roster, and the range of
+//! live WAL segments.
+//!
+//! It is overwritten in place, so that freeing disk space needs no free space. There are two
+//! copies, so that one is intact whenever the power fails.
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+
+use piccolo_gossip::Roster;
+use piccolo_schema::ids::{ClusterId, NodeId};
+
+use super::bytes::{FieldReader, checksum, write_length_prefixed};
+use super::directory::{Directory, is_unreadable};
+use super::error::{DiskError, FORMAT};
+use super::{roster, segment};
+
+const MAGIC: &[u8] = b"PICONODE";
+pub(super) const COPIES: [&str; 2] = ["node", "node.copy"];
+/// The format written until the WAL needs a newer one, so that a downgrade to release 0.2.0 can
+/// still open the directory.
+const WRITTEN_FORMAT_MIN: u16 = 3;
+/// At most this many bytes of a copy are read.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// The contents of the `node` file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeFile {
+    /// The directory's format. Releases that know only older formats refuse it. It never decreases.
+    pub(super) format: u16,
+    pub roster: Roster,
+    pub name: String,
+    /// The numbers of the live segments. Other segments await deletion or have no block yet.
+    pub(super) segments: Range<u64>,
+    /// The first segment of the latest rewrite, which is unfinished only if older segments are
+    /// live.
+    pub(super) rewrite: u64,
+    /// All blocks up to this number are durable: a WAL that ends earlier has been truncated.
+    pub(super) durable_block: u64,
+    /// The last process that started on the directory; [`NodeId::NONE`] in a backup. It follows
+    /// the frame, where release 0.2.0 neither reads nor writes it.
+    pub(super) process: Option<NodeId>,
+    /// The copy that is written first: while it may be broken, the other one must stay whole.
+    first_to_write: usize,
+}
+
+impl NodeFile {
+    /// The file of a node that has never been in a cluster.
+    pub(crate) fn blank(name: &str) -> Self {
+        let (roster, name) = (Roster::default(), name.to_owned());
+        let (format, process) = (WRITTEN_FORMAT_MIN, None);
+        Self {
+            format,
+            roster,
+            name,
+            segments: 1..1,
+            rewrite: 0,
+            durable_block: 0,
+            process,
+            first_to_write: 0,
+        }
+    }
+
+    /// Reads the file; `None` if no node has used the directory.
+    pub(crate) fn read(directory: &mut impl Directory) -> Result<Option<Self>, DiskError> {
+        let mut has_unreadable = false;
+        for (copy, name) in COPIES.into_iter().enumerate() {
+            let bytes = match read_copy(directory, name) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                Err(error) if is_unreadable(&error) => {
+                    has_unreadable = true;
+                    continue;
+                }
+                bytes => bytes?,
+            };
+            match content(&bytes) {
+                Some((format @ 1..=FORMAT, fields, process)) => {
+                    let node = Self::parse(format.max(WRITTEN_FORMAT_MIN), fields, 1 - copy);
+                    let node = node.ok_or(DiskError::NodeFile)?;
+                    // A torn write can leave the frame whole, and the id behind it damaged.
+                    let process = process
+                        .or_else(|| content(&read_copy(directory, COPIES[1 - copy]).ok()?)?.2);
+                    return Ok(Some(Self { process, ..node }));
+                }
+                Some((format, ..)) => return Err(DiskError::Newer(format)),
+                None => {}
+            }
+        }
+        let is_used = directory.names()?.iter().any(|name| segment::segment_number(name).is_some());
+        if is_used || has_unreadable { Err(DiskError::NodeFile) } else { Ok(None) }
+    }
+
+    fn parse(format: u16, mut fields: FieldReader<'_>, first_to_write: usize) -> Option<Self> {
+        let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
+        let (rewrite, durable_block) = (fields.u64()?, fields.u64()?);
+        let name = fields.text()?.to_owned();
+        let roster = Roster { cluster, members: roster::read(fields)? };
+        Some(Self {
+            format,
+            roster,
+            name,
+            segments,
+            rewrite,
+            durable_block,
+            process: None,
+            first_to_write,
+        })
+    }
+
+    /// The first segment of the rewrite in progress, if any.
+    pub(super) fn unfinished_rewrite(&self) -> Option<u64> {
+        Some(self.rewrite)
+            .filter(|first| (self.segments.start + 1..self.segments.end).contains(first))
+    }
+
+    /// Fsyncs the copy that was read: its writer may have been killed before the fsync.
+    pub(super) fn sync_after_read(&self, directory: &mut impl Directory) -> io::Result<()> {
+        directory.sync(COPIES[1 - self.first_to_write])?;
+        directory.sync_names()?;
+        // A write in place would have to read the bad sector first, so the file is recreated. If it
+        // cannot be removed, that write reports the failure.
+        let other = COPIES[self.first_to_write];
+        if read_copy(directory, other).is_err_and(|error| is_unreadable(&error)) {
+            drop(directory.remove(other));
+        }
+        Ok(())
+    }
+
+    /// Writes and fsyncs both copies, one after the other.
+    pub(crate) fn write(&mut self, directory: &mut impl Directory) -> io::Result<()> {
+        let Range { start, end } = self.segments;
+        let numbers = [start, end, self.rewrite, self.durable_block].map(u64::to_le_bytes);
+        let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
+        write_length_prefixed(self.name.as_bytes(), &mut content);
+        roster::write(&self.roster.members, &mut content);
+        let mut bytes = framed(self.format, &content);
+        if let Some(process) = self.process {
+            bytes.extend(process.0.to_le_bytes());
+            bytes.extend(checksum(&bytes, 0).to_le_bytes());
+        }
+        for _ in COPIES {
+            // Reopen by name: the open file may have been deleted.
+            directory.close(COPIES[self.first_to_write]);
+            directory.write(COPIES[self.first_to_write], 0, &bytes)?;
+            directory.sync(COPIES[self.first_to_write])?;
+            directory.sync_names()?;
+            self.first_to_write = 1 - self.first_to_write;
+        }
+        Ok(())
+    }
+}
+
+fn read_copy(directory: &mut impl Directory, name: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; directory.open(name)?.min(FILE_BYTES_MAX) as usize];
+    directory.read(name, 0, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// Adds magic, format, length and checksum. This framing is the same in every format, so that a
+/// newer format can be distinguished from damage.
+pub(super) fn framed(format: u16, content: &[u8]) -> Vec<u8> {
+    let mut bytes = [MAGIC, &format.to_le_bytes()].concat();
+    write_length_prefixed(content, &mut bytes);
+    bytes.extend(checksum(&bytes, 0).to_le_bytes());
+    bytes
+}
+
+/// Format and content of a file, if it is whole, and the id behind its frame, if that has one.
+fn content(bytes: &[u8]) -> Option<(u16, FieldReader<'_>, Option<NodeId>)> {
+    let is_checked = |fields: &mut FieldReader<'_>| {
+        let checked = &bytes[..bytes.len() - fields.0.len()];
+        fields.u64() == Some(checksum(checked, 0))
+    };
+    let mut fields = FieldReader(bytes.strip_prefix(MAGIC)?);
+    let (format, content) = (fields.u16()?, fields.length_prefixed()?);
+    is_checked(&mut fields).then(|| {
+        let process = fields.u128().filter(|_| is_checked(&mut fields));
+        (format, FieldReader(content), process.map(NodeId))
+    })
+}

@@ -1,0 +1,257 @@
+//! Reads the blocks of a WAL in order and verifies their checksums.
+//!
+//! Only the last segment can have a torn tail, because a segment is started only when all earlier
+//! blocks are durable. A bad block anywhere else is damage, and so is a bad block that a later
+//! block or the `node` file records as durable. An unreadable block is always damage: it may have
+//! been complete.
+
+use std::io::{self, ErrorKind};
+
+use super::directory::{Directory, is_unreadable};
+use super::error::DiskError;
+use super::message::ReplayBatch;
+use super::node_file::NodeFile;
+use super::segment::{
+    ALIGNMENT, BLOCK_HEADER_BYTES, BlockHeader, SEGMENT_HEADER_BYTES, SegmentHeader,
+    has_valid_checksum, segment_name,
+};
+
+/// Bytes of items per batch for the shards: a few milliseconds of work.
+const BATCH_BYTES: usize = 1 << 20;
+/// Size of the read-ahead buffer, unless a block is larger.
+const WINDOW_BYTES: u64 = 1 << 20;
+
+/// The header and size of a segment found on disk.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SegmentInfo {
+    pub(super) header: SegmentHeader,
+    pub(super) bytes: u64,
+}
+
+/// Reads a WAL, starting at its oldest segment.
+#[derive(Debug)]
+pub struct Reader {
+    /// The segments before the first one that is missing or has a bad header.
+    pub(super) segments: Vec<SegmentInfo>,
+    /// The error for that first bad segment.
+    segment_error: Option<DiskError>,
+    rewrite: Option<u64>,
+    durable_block: u64,
+    /// The index of the current segment, and the offset of the next block in it.
+    pub(super) segment_index: usize,
+    pub(super) at: u64,
+    pub(super) next_block: u64,
+    seed: u64,
+    /// Buffered bytes of the current segment, and their offset.
+    window: Vec<u8>,
+    window_at: u64,
+    /// Read-ahead is off below this offset, because a read-ahead has hit an unreadable sector.
+    no_read_ahead_until: u64,
+}
+
+impl Reader {
+    /// Opens all live segments. Later writes and deletions are not seen.
+    pub(crate) fn open(directory: &mut impl Directory, node: &NodeFile) -> Result<Self, DiskError> {
+        let (mut segments, mut segment_error) = (Vec::new(), None);
+        for number in node.segments.clone() {
+            match open_segment(directory, node, number) {
+                Ok(segment) => segments.push(segment),
+                Err(error) if error.is_damage() => {
+                    segment_error = Some(error);
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let (next_block, seed) = segments
+            .first()
+            .map_or((1, 0), |first| (first.header.first_block, first.header.seed()));
+        let at = SEGMENT_HEADER_BYTES as u64;
+        Ok(Self {
+            segments,
+            segment_error,
+            rewrite: node.unfinished_rewrite(),
+            durable_block: node.durable_block,
+            segment_index: 0,
+            at,
+            next_block,
+            seed,
+            window: Vec::new(),
+            window_at: 0,
+            no_read_ahead_until: 0,
+        })
+    }
+
+    /// Fails early if a segment is known to be bad, instead of after reading up to it.
+    pub(crate) fn require_all_segments(mut self) -> Result<Self, DiskError> {
+        self.segment_error.take().map_or(Ok(self), Err)
+    }
+
+    /// The total size of all segments.
+    pub fn bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    /// Bytes not yet read. At the end of the WAL, this is the size of the torn tail.
+    pub fn bytes_left(&self) -> u64 {
+        let left: u64 =
+            self.segments[self.segment_index..].iter().map(|segment| segment.bytes).sum();
+        left.saturating_sub(self.at)
+    }
+
+    /// The items of the next blocks of one segment; `None` at the end of the WAL.
+    pub(crate) fn next_batch(
+        &mut self,
+        directory: &mut impl Directory,
+    ) -> Result<Option<ReplayBatch>, DiskError> {
+        let Some(first) = self.next(directory)? else { return Ok(None) };
+        let mut items = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 2);
+        items.extend_from_slice(first);
+        while items.len() < BATCH_BYTES
+            && self.next_segment().is_none()
+            && let Some(more) = self.next(directory)?
+        {
+            items.extend_from_slice(more);
+        }
+        let of_rewrite = self
+            .rewrite
+            .is_some_and(|first| first <= self.segments[self.segment_index].header.number);
+        Ok(Some(ReplayBatch { items: items.into(), of_rewrite }))
+    }
+
+    /// The next segment, if the next block is its first.
+    fn next_segment(&self) -> Option<SegmentInfo> {
+        self.segments
+            .get(self.segment_index + 1)
+            .copied()
+            .filter(|next| next.header.first_block == self.next_block)
+    }
+
+    /// The items of the next block; `None` at the end.
+    pub(crate) fn next(
+        &mut self,
+        directory: &mut impl Directory,
+    ) -> Result<Option<&[u8]>, DiskError> {
+        while let Some(next) = self.next_segment() {
+            (self.segment_index, self.at, self.seed) =
+                (self.segment_index + 1, SEGMENT_HEADER_BYTES as u64, next.header.seed());
+            self.window.clear();
+            self.no_read_ahead_until = 0;
+        }
+        let (at, wanted) = (self.at, self.next_block);
+        let number =
+            self.segments.get(self.segment_index).map_or(0, |segment| segment.header.number);
+        let failed = |error| DiskError::from_read_error(error, segment_name(number), at);
+        let block =
+            self.block_at(directory, at, |header| header.number == wanted).map_err(failed)?;
+        if let Some(header) = block {
+            (self.at, self.next_block) = (at + header.block_bytes() as u64, wanted + 1);
+            let items =
+                self.read_bytes(directory, at + BLOCK_HEADER_BYTES as u64, header.item_bytes);
+            return items.map_err(failed);
+        }
+        let is_truncated = wanted <= self.durable_block
+            && self.segment_error.is_none()
+            && !self.segments.is_empty();
+        let is_last = self.segment_index + 1 >= self.segments.len();
+        if is_truncated || !is_last || self.is_known_durable(directory).map_err(failed)? {
+            return Err(DiskError::Damaged { file: segment_name(number), at });
+        }
+        self.segment_error.take().map_or(Ok(None), Err)
+    }
+
+    /// Whether a later block records that the next block was durable.
+    fn is_known_durable(&mut self, directory: &mut impl Directory) -> io::Result<bool> {
+        let (bad, left) = (self.next_block, self.bytes_left());
+        let proves_durable = |header: &BlockHeader| {
+            header.synced >= bad && header.number - bad <= left / BLOCK_HEADER_BYTES as u64
+        };
+        for at in (self.at..self.at + left).step_by(ALIGNMENT) {
+            if self.block_at(directory, at, proves_durable)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The header of the block at offset `at`, if it satisfies `wanted` and its checksum is valid.
+    fn block_at(
+        &mut self,
+        directory: &mut impl Directory,
+        at: u64,
+        wanted: impl FnOnce(&BlockHeader) -> bool,
+    ) -> io::Result<Option<BlockHeader>> {
+        let header =
+            self.read_bytes(directory, at, BLOCK_HEADER_BYTES)?.and_then(BlockHeader::read);
+        let Some(header) = header.filter(wanted) else { return Ok(None) };
+        let seed = self.seed;
+        let block = self.read_bytes(directory, at, header.block_bytes())?;
+        Ok(block.is_some_and(|block| has_valid_checksum(block, seed)).then_some(header))
+    }
+
+    /// Reads `bytes` bytes at offset `at` of the current segment; `None` if it is too short.
+    fn read_bytes(
+        &mut self,
+        directory: &mut impl Directory,
+        at: u64,
+        bytes: usize,
+    ) -> io::Result<Option<&[u8]>> {
+        let end = at + bytes as u64;
+        let Some(segment) =
+            self.segments.get(self.segment_index).filter(|segment| end <= segment.bytes)
+        else {
+            return Ok(None);
+        };
+        if at < self.window_at || end > self.window_at + self.window.len() as u64 {
+            let name = segment_name(segment.header.number);
+            let ahead = if at < self.no_read_ahead_until {
+                0
+            } else {
+                WINDOW_BYTES.min(segment.bytes - at)
+            };
+            match self.fill_window(directory, &name, at, bytes.max(ahead as usize)) {
+                // The bad sector may lie after valid blocks.
+                Err(error) if is_unreadable(&error) && ahead as usize > bytes => {
+                    self.no_read_ahead_until = at + ahead;
+                    self.fill_window(directory, &name, at, bytes)?;
+                }
+                result => result?,
+            }
+        }
+        Ok(Some(&self.window[(at - self.window_at) as usize..][..bytes]))
+    }
+
+    fn fill_window(
+        &mut self,
+        directory: &mut impl Directory,
+        name: &str,
+        at: u64,
+        bytes: usize,
+    ) -> io::Result<()> {
+        self.window.resize(bytes, 0);
+        self.window_at = at;
+        directory.read(name, at, &mut self.window).inspect_err(|_| self.window.clear())
+    }
+}
+
+fn open_segment(
+    directory: &mut impl Directory,
+    node: &NodeFile,
+    number: u64,
+) -> Result<SegmentInfo, DiskError> {
+    let file = segment_name(number);
+    let failed = |error| DiskError::from_read_error(error, segment_name(number), 0);
+    let bytes = match directory.open(&file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Err(DiskError::Missing(file)),
+        bytes => bytes.map_err(failed)?,
+    };
+    let mut header = vec![0; SEGMENT_HEADER_BYTES.min(bytes as usize)];
+    directory.read(&file, 0, &mut header).map_err(failed)?;
+    match SegmentHeader::read(&header) {
+        Some(header) if (header.cluster, header.number) == (node.roster.cluster, number) => {
+            Ok(SegmentInfo { header, bytes })
+        }
+        Some(_) => Err(DiskError::Foreign(file)),
+        None => Err(DiskError::Damaged { file, at: 0 }),
+    }
+}

@@ -1,0 +1,154 @@
+//! WAL replay: rebuilds the slots of one shard, item by item.
+
+use piccolo_schema::ids::Slot;
+use piccolo_schema::lender::Lender;
+use piccolo_store::apply::apply_record;
+use piccolo_store::record::{self, NotARecord};
+use piccolo_store::{KeyHasher, Tables};
+
+use super::bytes::FieldReader;
+use super::item::WalItem;
+use super::message::ReplayBatch;
+use super::position::SlotPosition;
+
+/// Number of items whose keys are prefetched together: each is in a different slot, and uncached.
+const PREFETCH_ITEMS: usize = 32;
+
+/// The replay state of one shard's slots.
+#[derive(Debug)]
+pub struct Replay {
+    hasher: KeyHasher,
+    /// Indexed by slot; `None` for the slots of other shards.
+    slots: Vec<Option<ReplayedSlot>>,
+}
+
+/// The replay state of one slot.
+#[derive(Debug, Default)]
+pub struct ReplayedSlot {
+    /// The slot's entries, once a checkpoint has completed: changes alone do not determine them.
+    pub table: Option<Tables>,
+    pub position: SlotPosition,
+    checkpoint: Option<Box<Checkpoint>>,
+    /// Whether a checkpoint has started, and has completed, in a rewrite that must be resumed.
+    began_in_rewrite: bool,
+    pub is_rewritten: bool,
+}
+
+/// A checkpoint that has not completed, and may never complete.
+#[derive(Debug, Default)]
+struct Checkpoint {
+    table: Tables,
+    cursor: u64,
+    replaces: bool,
+    /// A change with a rename was skipped: the next chunk carries its effect on the checkpoint.
+    awaits_chunk: bool,
+}
+
+impl Replay {
+    /// Starts a replay of the slots that `own` selects.
+    pub fn new(hasher: KeyHasher, own: impl Fn(Slot) -> bool) -> Self {
+        Self {
+            hasher,
+            slots: Slot::all().map(|slot| own(slot).then(ReplayedSlot::default)).collect(),
+        }
+    }
+
+    /// Applies the next WAL items, regardless of which shard wrote them.
+    pub fn apply_batch(&mut self, batch: &ReplayBatch) -> Result<(), NotARecord> {
+        let (mut rest, mut next) = (FieldReader(&batch.items), Vec::with_capacity(PREFETCH_ITEMS));
+        while !rest.0.is_empty() {
+            let (slot, item) = WalItem::read(&mut rest).ok_or(NotARecord)?;
+            next.extend(self.slots[slot.index()].is_some().then_some((slot, item)));
+            if next.len() == PREFETCH_ITEMS || rest.0.is_empty() {
+                self.prefetch(&next);
+                for (slot, item) in next.drain(..) {
+                    self.slots[slot.index()].get_or_insert_default().apply_item(
+                        self.hasher,
+                        item,
+                        batch.of_rewrite,
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn prefetch(&self, items: &[(Slot, WalItem<'_>)]) {
+        let keys = items.iter().filter_map(|(slot, item)| {
+            let WalItem::Change { records, .. } = item else { return None };
+            let table = self.slots[slot.index()].as_ref()?.table.as_ref()?;
+            Some((table, self.hasher.hash(record::first_key(records)?)))
+        });
+        keys.clone().for_each(|(table, hash)| table.selected.prefetch_bucket(hash));
+        keys.for_each(|(table, hash)| table.selected.prefetch_entry(hash));
+    }
+
+    /// Removes and returns the replayed state of a slot.
+    pub fn take(&mut self, slot: Slot) -> ReplayedSlot {
+        self.slots[slot.index()].take().unwrap_or_default()
+    }
+}
+
+impl ReplayedSlot {
+    fn apply_item(
+        &mut self,
+        hasher: KeyHasher,
+        item: WalItem<'_>,
+        of_rewrite: bool,
+    ) -> Result<(), NotARecord> {
+        match item {
+            WalItem::Change { version, records } => {
+                self.position.last = version;
+                // A change item within a replacing checkpoint, or in place of an expected chunk,
+                // means that the checkpoint was abandoned.
+                self.checkpoint
+                    .take_if(|checkpoint| checkpoint.replaces || checkpoint.awaits_chunk);
+                if let Some(table) = &mut self.table {
+                    apply(table, hasher, records, None)?;
+                } else if let Some(checkpoint) = &mut self.checkpoint {
+                    checkpoint.awaits_chunk = record::has_rename(records);
+                    if !checkpoint.awaits_chunk {
+                        apply(&mut checkpoint.table, hasher, records, Some(checkpoint.cursor))?;
+                    }
+                }
+            }
+            // A checkpoint that only repeats a loaded slot is skipped: no slot is in memory twice.
+            WalItem::CheckpointBegin { replaces } => {
+                self.checkpoint = (replaces || self.table.is_none())
+                    .then(|| Box::new(Checkpoint { replaces, ..Checkpoint::default() }));
+                self.began_in_rewrite = of_rewrite;
+            }
+            WalItem::Chunk { cursor, records } => {
+                if let Some(checkpoint) = &mut self.checkpoint {
+                    apply(&mut checkpoint.table, hasher, records, None)?;
+                    (checkpoint.cursor, checkpoint.awaits_chunk) = (cursor, false);
+                }
+            }
+            WalItem::Position(position) => self.position = position,
+            WalItem::Dropped => *self = Self::default(),
+            WalItem::CheckpointEnd(position) => {
+                self.position = position;
+                self.is_rewritten = self.began_in_rewrite;
+                if let Some(checkpoint) = self.checkpoint.take() {
+                    self.table = Some(checkpoint.table);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Applies records. If `below` is given, skips keys whose hash is not below it.
+fn apply(
+    table: &mut Tables,
+    hasher: KeyHasher,
+    mut records: &[u8],
+    below: Option<u64>,
+) -> Result<(), NotARecord> {
+    while let Some((database, record)) = record::take_next(&mut records)? {
+        if below.zip(record.key()).is_none_or(|(cursor, key)| hasher.hash(key) < cursor) {
+            apply_record(table, hasher, database, &record, &Lender::default())?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,266 @@
+//! A simulated disk with fault injection, for the WAL tests and the cluster simulator. Like a real
+//! disk, it can lose any part of the data that was not fsynced.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+
+use crate::directory::Directory;
+
+/// The unit of an atomic write.
+const SECTOR_BYTES: usize = 64;
+
+/// A seeded pseudo-random number generator.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Rng(pub(super) u64);
+
+impl Rng {
+    pub(super) fn below(&mut self, bound: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) as usize % bound
+    }
+}
+
+/// A simulated disk. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub struct Disk(pub(super) Rc<RefCell<State>>);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct State {
+    files: Vec<File>,
+    names: BTreeMap<String, usize>,
+    synced_names: BTreeMap<String, usize>,
+    /// The file with an fsync in progress, and the number of writes that the fsync covers.
+    syncing: Option<(usize, usize)>,
+    /// The number of mutating calls so far.
+    pub(super) calls: usize,
+    /// The index of a call that fails, and of the call from which on the process is dead.
+    pub(super) fails_at: Option<usize>,
+    pub(super) dies_at: Option<usize>,
+    pub(super) capacity: Option<usize>,
+    /// A write in place needs free space too, as on btrfs and ZFS.
+    pub(super) is_copy_on_write: bool,
+    /// Background fsyncs do not complete.
+    pub(super) is_stuck: bool,
+    pub(super) rng: Rng,
+}
+
+#[derive(Clone, Debug, Default)]
+struct File {
+    /// The contents as seen through the page cache.
+    cached: Vec<u8>,
+    synced: Vec<u8>,
+    unsynced: Vec<(usize, Vec<u8>)>,
+    /// A byte in a bad sector: reads and writes that touch it fail.
+    bad_byte: Option<u64>,
+}
+
+impl File {
+    fn check_readable(&self, at: u64, bytes: usize) -> io::Result<()> {
+        let is_bad = self.bad_byte.is_some_and(|bad| (at..at + bytes as u64).contains(&bad));
+        if is_bad { Err(ErrorKind::InvalidData.into()) } else { Ok(()) }
+    }
+}
+
+fn write_at(file: &mut Vec<u8>, at: usize, bytes: &[u8]) {
+    file.resize(file.len().max(at + bytes.len()), 0);
+    file[at..at + bytes.len()].copy_from_slice(bytes);
+}
+
+impl State {
+    pub(super) fn is_dead(&self) -> bool {
+        self.dies_at.is_some_and(|at| self.calls > at)
+    }
+
+    /// Simulates a killed process: its writes remain in the page cache.
+    pub(super) fn kill(&mut self) {
+        (self.dies_at, self.fails_at, self.syncing) = (None, None, None);
+    }
+
+    /// Simulates a power loss: each unsynced sector is new, old or garbage, and each unsynced
+    /// directory entry is new or old.
+    pub(super) fn cut_power(&mut self) {
+        self.kill();
+        for file in &mut self.files {
+            for (at, bytes) in std::mem::take(&mut file.unsynced) {
+                let is_whole = self.rng.below(2) == 0;
+                for (at, sector) in (at..).step_by(SECTOR_BYTES).zip(bytes.chunks(SECTOR_BYTES)) {
+                    match if is_whole { 0 } else { self.rng.below(3) } {
+                        0 => write_at(&mut file.synced, at, sector),
+                        1 => {
+                            write_at(
+                                &mut file.synced,
+                                at,
+                                &vec![self.rng.below(2) as u8; sector.len()],
+                            );
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            file.cached.clone_from(&file.synced);
+        }
+        let (new, rng) = (std::mem::take(&mut self.names), &mut self.rng);
+        self.synced_names.retain(|name, _| new.contains_key(name) || rng.below(2) == 0);
+        for (name, file) in new.into_iter().filter(|_| rng.below(2) == 0) {
+            self.synced_names.retain(|_, renamed| *renamed != file);
+            self.synced_names.insert(name, file);
+        }
+        self.names = self.synced_names.clone();
+    }
+
+    /// The bytes of a file, for a test to corrupt.
+    pub(super) fn bytes(&mut self, name: &str) -> &mut Vec<u8> {
+        &mut self.files[self.names[name]].cached
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.names.values().map(|file| self.files[*file].cached.len()).sum()
+    }
+
+    fn count_call(&mut self) -> io::Result<()> {
+        self.calls += 1;
+        let fails = self.is_dead() || self.fails_at == Some(self.calls - 1);
+        if fails { Err(ErrorKind::Other.into()) } else { Ok(()) }
+    }
+
+    fn find(&self, name: &str) -> io::Result<usize> {
+        Ok(*self.names.get(name).ok_or(ErrorKind::NotFound)?)
+    }
+
+    /// A failed fsync discards the pending writes, as on Linux.
+    fn sync(&mut self, file: usize, writes: usize) -> io::Result<()> {
+        let result = self.count_call();
+        if !self.is_dead() {
+            let File { synced, unsynced, .. } = &mut self.files[file];
+            for (at, bytes) in unsynced.drain(..writes).filter(|_| result.is_ok()) {
+                write_at(synced, at, &bytes);
+            }
+        }
+        result
+    }
+}
+
+impl Disk {
+    /// An empty disk whose faults are determined by `seed`.
+    pub fn new(seed: u64) -> Self {
+        Self(Rc::new(RefCell::new(State { rng: Rng(seed), ..State::default() })))
+    }
+
+    /// Simulates a killed process: its writes remain in the page cache.
+    pub fn kill(&self) {
+        self.0.borrow_mut().kill();
+    }
+
+    /// Simulates a power loss, which loses any part of the data that was not fsynced.
+    pub fn cut_power(&self) {
+        self.0.borrow_mut().cut_power();
+    }
+
+    /// Limits the free space to `bytes`; `None` means practically unlimited.
+    pub fn leave_free(&self, bytes: Option<usize>) {
+        let mut state = self.0.borrow_mut();
+        state.capacity = bytes.map(|bytes| state.used() + bytes);
+    }
+
+    /// Puts a bad sector under one byte of an existing file.
+    pub fn make_unreadable(&self, name: &str, at: u64) {
+        let state = &mut *self.0.borrow_mut();
+        state.files[state.names[name]].bad_byte = Some(at);
+    }
+
+    /// An independent disk with the same contents.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        Self(Rc::new(RefCell::new(self.0.borrow().clone())))
+    }
+}
+
+impl Directory for Disk {
+    fn names(&mut self) -> io::Result<Vec<String>> {
+        Ok(self.0.borrow().names.keys().cloned().collect())
+    }
+
+    fn open(&mut self, name: &str) -> io::Result<u64> {
+        let state = self.0.borrow();
+        Ok(state.files[state.find(name)?].cached.len() as u64)
+    }
+
+    fn close(&mut self, _: &str) {}
+
+    fn read(&mut self, name: &str, at: u64, bytes: &mut [u8]) -> io::Result<()> {
+        let state = self.0.borrow();
+        let file = &state.files[state.find(name)?];
+        file.check_readable(at, bytes.len())?;
+        bytes.copy_from_slice(&file.cached[at as usize..][..bytes.len()]);
+        Ok(())
+    }
+
+    fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        let overwritable = self.open(name).unwrap_or(0).saturating_sub(at);
+        let is_copy_on_write = self.0.borrow().is_copy_on_write;
+        let available = self.free_bytes()? + if is_copy_on_write { 0 } else { overwritable };
+        let state = &mut *self.0.borrow_mut();
+        state.count_call()?;
+        let file = *state.names.entry(name.into()).or_insert_with(|| {
+            state.files.push(File::default());
+            state.files.len() - 1
+        });
+        state.files[file].check_readable(at, bytes.len())?;
+        let fitting = &bytes[..bytes.len().min(available as usize)];
+        write_at(&mut state.files[file].cached, at as usize, fitting);
+        state.files[file].unsynced.push((at as usize, fitting.to_vec()));
+        if fitting.len() < bytes.len() { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn truncate(&mut self, name: &str, bytes: u64) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        state.count_call().map(|()| state.bytes(name).truncate(bytes as usize))
+    }
+
+    fn sync(&mut self, name: &str) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        let file = state.find(name)?;
+        assert!(state.syncing.is_none_or(|(other, _)| other != file), "two syncs of {name}");
+        let writes = state.files[file].unsynced.len();
+        state.sync(file, writes)
+    }
+
+    fn begin_sync(&mut self, name: &str) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        let file = state.find(name)?;
+        state.syncing = Some((file, state.files[file].unsynced.len()));
+        Ok(())
+    }
+
+    fn end_sync(&mut self, wait: bool) -> Option<io::Result<()>> {
+        let mut state = self.0.borrow_mut();
+        let ends = wait || !state.is_stuck && state.rng.below(2) == 0;
+        let (file, writes) = state.syncing.take_if(|_| ends)?;
+        Some(state.sync(file, writes))
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+        let file = self.0.borrow().find(from)?;
+        self.remove(from)?;
+        self.0.borrow_mut().names.insert(to.into(), file);
+        Ok(())
+    }
+
+    fn remove(&mut self, name: &str) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        state.count_call()?;
+        state.names.remove(name).map(drop).ok_or(ErrorKind::NotFound.into())
+    }
+
+    fn sync_names(&mut self) -> io::Result<()> {
+        let mut state = self.0.borrow_mut();
+        state.count_call().map(|()| state.synced_names = state.names.clone())
+    }
+
+    fn free_bytes(&mut self) -> io::Result<u64> {
+        let state = self.0.borrow();
+        Ok(state.capacity.unwrap_or(1 << 40).saturating_sub(state.used()) as u64)
+    }
+}

@@ -1,0 +1,351 @@
+//! A shard's WAL buffer: it batches changes into blocks (group commit), writes checkpoints, tracks
+//! what is not yet durable, and applies backpressure to writes when the disk falls behind.
+
+mod backoff;
+mod checkpoints;
+mod incremental;
+mod renames;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::time::{Moment, Now, UnixMillis};
+use piccolo_store::KeyHasher;
+use piccolo_store::slot_set::SlotSet;
+
+use super::item::WalItem;
+use super::message::{Block, DiskFault, DiskStatus};
+use super::policy::SyncPolicy;
+use super::position::{SlotPosition, SlotSource};
+use super::segment::BLOCK_HEADER_BYTES;
+use super::unsynced::UnsyncedChanges;
+use backoff::Backoff;
+use checkpoints::Rewrite;
+use incremental::IncrementalCheckpoint;
+
+/// How long changes are batched unless a caller waits for them. A killed process loses the batch,
+/// but each block costs a wake-up of the writer thread.
+const BATCH_DELAY: Duration = Duration::from_millis(4);
+/// Size at which a block is sealed immediately.
+const BLOCK_BYTES_AIM: usize = 256 << 10;
+/// Writes wait (backpressure) once the oldest non-durable change is this old.
+const LAG_MAX: Duration = Duration::from_secs(2);
+/// How long writes wait for a stalled disk before they are refused.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A follower may exceed the limit on unsynced bytes by the slot's size divided by this: once a
+/// single change is skipped, the whole slot has to be written again.
+const FOLLOWER_SLACK_DIVISOR: usize = 8;
+
+/// One shard's buffer of WAL blocks, and its view of how far they are durable.
+#[derive(Debug)]
+pub struct WalBuffer {
+    pub policy: SyncPolicy,
+    pub hasher: KeyHasher,
+    open_block: Block,
+    /// When the open block must be sealed. Set at the end of the first turn that adds to it.
+    due: Option<Moment>,
+    sealed: VecDeque<Block>,
+    /// Blocks that are sealed but not yet durable, oldest first.
+    unsynced: VecDeque<UnsyncedBlock>,
+    unsynced_bytes: usize,
+    unsynced_bytes_max: usize,
+    /// Size of the largest unsynced block.
+    longest_bytes: usize,
+    /// Since when writes have been waiting without any progress by the disk.
+    stalled_since: Option<Moment>,
+    status: DiskStatus,
+    rewrite: Option<Rewrite>,
+    pub unsynced_changes: UnsyncedChanges,
+    /// *Unlogged* slots: their changes are not written to the WAL, because the disk fell behind
+    /// their leader or a large snapshot arrived. The WAL keeps their older state until a new
+    /// checkpoint completes. The next field is the time since which there have been such slots.
+    unlogged: SlotSet,
+    unlogged_since: UnixMillis,
+    /// The unlogged slots that are too large to checkpoint in one turn.
+    incremental_checkpoints: BTreeMap<Slot, IncrementalCheckpoint>,
+    backoff: Backoff,
+    /// Slots that already have a checkpoint in the current rewrite.
+    pub rewritten: SlotSet,
+    /// Scratch buffer for the records of one chunk.
+    chunk: Vec<u8>,
+    now: Now,
+}
+
+#[derive(Debug)]
+struct UnsyncedBlock {
+    block_seq: u64,
+    bytes: usize,
+    sealed: Now,
+}
+
+impl WalBuffer {
+    /// Creates the buffer of a shard whose writes wait once `unsynced_bytes_max` is exceeded.
+    pub fn new(
+        shard: u16,
+        policy: SyncPolicy,
+        hasher: KeyHasher,
+        unsynced_bytes_max: usize,
+    ) -> Self {
+        Self {
+            policy,
+            hasher,
+            open_block: Block::new(shard, 1, 0),
+            due: None,
+            sealed: VecDeque::new(),
+            unsynced: VecDeque::new(),
+            unsynced_bytes: 0,
+            unsynced_bytes_max,
+            longest_bytes: 0,
+            stalled_since: None,
+            status: DiskStatus::default(),
+            rewrite: None,
+            rewritten: SlotSet::default(),
+            unsynced_changes: UnsyncedChanges::default(),
+            unlogged: SlotSet::default(),
+            unlogged_since: UnixMillis(0),
+            incremental_checkpoints: BTreeMap::new(),
+            backoff: Backoff::default(),
+            chunk: Vec::new(),
+            now: Now::default(),
+        }
+    }
+
+    /// Appends a change.
+    #[inline]
+    pub fn log_change(&mut self, slot: Slot, version: Version, records: &[u8]) {
+        if self.is_unlogged(slot) {
+            self.add_change_to_checkpoint(slot, records);
+        } else {
+            WalItem::Change { version, records }.write(slot, &mut self.open_block.bytes);
+            self.account(slot, version, records.len());
+        }
+    }
+
+    /// Records that a slot has entered a new era or term.
+    pub fn log_new_position(&mut self, slot: Slot, position: SlotPosition) {
+        self.log_resumed_position(slot, position);
+        self.account(slot, position.last, 0);
+    }
+
+    /// Records the position of a slot that resumes from the WAL. Nothing waits for this item.
+    pub fn log_resumed_position(&mut self, slot: Slot, position: SlotPosition) {
+        if !self.is_unlogged(slot) {
+            WalItem::Position(position).write(slot, &mut self.open_block.bytes);
+        }
+    }
+
+    /// Accounts for `bytes` of items that have brought a slot to `version`.
+    #[inline]
+    fn account(&mut self, slot: Slot, version: Version, bytes: usize) {
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.keep_up_with(bytes);
+        }
+        if self.policy == SyncPolicy::Always && !self.is_unlogged(slot) {
+            self.unsynced_changes.push(self.open_block.block_seq, slot, version);
+        }
+        self.seal_if_full();
+    }
+
+    /// Makes a slot unlogged because the disk cannot keep up: its changes are skipped from now on.
+    pub fn fall_behind(&mut self, slot: Slot, slot_bytes: usize) {
+        self.mark_unlogged(slot);
+        self.postpone_checkpoint(slot, slot_bytes);
+    }
+
+    fn mark_unlogged(&mut self, slot: Slot) {
+        self.unlogged_since = self.durable_until();
+        self.unlogged.insert(slot);
+    }
+
+    #[inline]
+    pub fn is_unlogged(&self, slot: Slot) -> bool {
+        self.has_unlogged_slots() && self.unlogged.contains(slot)
+    }
+
+    #[inline]
+    pub fn has_unlogged_slots(&self) -> bool {
+        !self.unlogged.is_empty()
+    }
+
+    /// Under `always`: the last durable version of a slot, or `None` if all of it is durable.
+    #[inline]
+    pub fn synced_until(&self, slot: Slot) -> Option<Version> {
+        if self.policy != SyncPolicy::Always {
+            return None;
+        }
+        if self.is_unlogged(slot) {
+            Some(Version::ZERO)
+        } else {
+            self.unsynced_changes.synced_until(slot)
+        }
+    }
+
+    /// Requests an immediate fsync of everything appended so far. Returns the block sequence number
+    /// to wait for.
+    pub fn request_sync(&mut self) -> u64 {
+        self.open_block.is_urgent |= self.policy != SyncPolicy::Always;
+        self.block_seq()
+    }
+
+    /// The sequence number of the last non-empty block.
+    pub(crate) fn block_seq(&self) -> u64 {
+        self.open_block.block_seq - u64::from(!self.has_items())
+    }
+
+    /// Whether all blocks up to this sequence number are durable.
+    pub fn has_synced(&self, block_seq: u64) -> bool {
+        block_seq <= self.status.synced
+    }
+
+    /// Writes checkpoint chunks that are due, and seals the open block if it is due or full.
+    #[inline]
+    pub fn end_turn(&mut self, now: Now, slots: &impl SlotSource) {
+        self.now = now;
+        if self.may_catch_up() {
+            self.catch_up(slots);
+        }
+        if self.rewrite.is_some() {
+            self.continue_rewrite(slots);
+        }
+        if self.has_items() {
+            let due = *self.due.get_or_insert(now.moment + BATCH_DELAY);
+            if self.policy == SyncPolicy::Always
+                || due <= now.moment
+                || self.open_block.bytes.len() >= BLOCK_BYTES_AIM
+            {
+                self.seal();
+            }
+        }
+    }
+
+    #[inline]
+    fn has_items(&self) -> bool {
+        self.open_block.bytes.len() > BLOCK_HEADER_BYTES || self.open_block.is_urgent
+    }
+
+    #[inline]
+    fn seal_if_full(&mut self) {
+        if self.open_block.bytes.len() >= BLOCK_BYTES_AIM {
+            self.seal();
+        }
+    }
+
+    /// Seals the open block now, unless it is empty.
+    pub fn flush(&mut self) {
+        if self.has_items() {
+            self.seal();
+        }
+    }
+
+    fn seal(&mut self) {
+        let Block { shard, block_seq, .. } = self.open_block;
+        let bytes = self.open_block.bytes.len();
+        let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_AIM) / 8 * 9);
+        let block = std::mem::replace(&mut self.open_block, next);
+        let (item_bytes, wall) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
+        self.sealed.push_back(Block { item_bytes, wall, ..block });
+        self.unsynced.push_back(UnsyncedBlock { block_seq, bytes, sealed: self.now });
+        self.unsynced_bytes += bytes;
+        self.longest_bytes = self.longest_bytes.max(bytes);
+        self.due = None;
+    }
+
+    /// The next block for the writer.
+    #[inline]
+    pub fn take_block(&mut self) -> Option<Block> {
+        self.sealed.pop_front()
+    }
+
+    /// Handles a status from the writer. Returns the sequence number of the last durable block.
+    pub fn handle_status(&mut self, status: DiskStatus) -> u64 {
+        while let Some(block) = self.unsynced.pop_front_if(|block| block.block_seq <= status.synced)
+        {
+            self.unsynced_bytes -= block.bytes;
+            self.stalled_since = None;
+        }
+        self.longest_bytes = self.unsynced.iter().map(|block| block.bytes).max().unwrap_or(0);
+        if status.rewrites != self.status.rewrites {
+            self.rewrite = Some(Rewrite::default());
+        }
+        self.status = status;
+        status.synced
+    }
+
+    /// Checks how far the disk is behind. Returns whether writes must wait (backpressure).
+    #[inline]
+    pub fn begin_turn(&mut self, now: Now) -> bool {
+        self.now = now;
+        let is_late = self.policy != SyncPolicy::Never && self.lag() >= LAG_MAX;
+        let is_behind = is_late || self.is_over_limit();
+        self.stalled_since = is_behind.then(|| self.stalled_since.unwrap_or(now.moment));
+        is_behind && matches!(self.fault(), None | Some(DiskFault::Full))
+    }
+
+    pub fn unsynced_bytes(&self) -> usize {
+        self.unsynced_bytes
+    }
+
+    /// Whether the unsynced bytes exceed their limit.
+    #[inline]
+    pub fn is_over_limit(&self) -> bool {
+        self.unsynced_bytes > self.unsynced_bytes_max
+    }
+
+    /// Whether another change is still logged for a followed slot of this size. A single large
+    /// block does not indicate a slow disk, so the largest block is not counted.
+    pub fn has_capacity_for(&self, slot_bytes: usize) -> bool {
+        let excess = self.unsynced_bytes.saturating_sub(self.unsynced_bytes_max);
+        excess <= self.longest_bytes + slot_bytes / FOLLOWER_SLACK_DIVISOR
+    }
+
+    /// Whether the disk keeps up and has no fault.
+    #[inline]
+    pub fn keeps_up(&self) -> bool {
+        !self.is_over_limit() && self.fault().is_none()
+    }
+
+    /// The fault for which writes are refused, if any.
+    #[inline]
+    pub fn fault(&self) -> Option<DiskFault> {
+        let is_stuck =
+            self.stalled_since.is_some_and(|since| self.now.moment.since(since) >= STALL_TIMEOUT);
+        match self.status.fault {
+            None | Some(DiskFault::Full) if is_stuck => Some(DiskFault::Stalled),
+            reported => reported,
+        }
+    }
+
+    /// Whether the disk is so far behind that writes wait or are refused.
+    pub fn is_behind(&self) -> bool {
+        self.stalled_since.is_some()
+    }
+
+    /// Whether a turn is already scheduled to seal the open block, including anything added later.
+    #[inline]
+    pub fn is_batching(&self) -> bool {
+        self.due.is_some()
+    }
+
+    /// Age of the oldest block that is not yet durable.
+    pub fn lag(&self) -> Duration {
+        self.unsynced
+            .front()
+            .map_or(Duration::ZERO, |block| self.now.moment.since(block.sealed.moment))
+    }
+
+    /// The wall-clock time up to which all changes are durable.
+    pub fn durable_until(&self) -> UnixMillis {
+        if self.has_unlogged_slots() {
+            return self.unlogged_since;
+        }
+        self.unsynced.front().map_or(self.now, |block| block.sealed).wall
+    }
+
+    /// When the buffer needs the next turn.
+    pub fn deadline(&self) -> Moment {
+        let catch_up_due = if self.may_catch_up() { self.catch_up_due() } else { Moment::NEVER };
+        let rewrite = self.rewrite.map_or(Moment::NEVER, |it| it.deadline(self.now.moment));
+        catch_up_due.min(rewrite).min(self.due.unwrap_or(Moment::NEVER))
+    }
+}

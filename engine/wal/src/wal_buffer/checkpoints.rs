@@ -1,0 +1,218 @@
+//! Writes checkpoints to the WAL: of a slot whose contents were replaced, of unlogged slots, and of
+//! all slots during a WAL rewrite.
+
+use piccolo_ring::group::Cursor;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+use super::incremental::IncrementalCheckpoint;
+use super::{BATCH_DELAY, BLOCK_BYTES_AIM, WalBuffer};
+use crate::item::WalItem;
+use crate::position::{SlotSource, SlotState};
+
+/// Target size of one checkpoint chunk.
+pub(super) const CHUNK_BYTES_AIM: usize = 64 << 10;
+/// Checkpoint bytes written per byte of changes, so that a rewrite finishes under any write load.
+const CHECKPOINT_BYTES_PER_CHANGE_BYTE: usize = 2;
+/// Checkpoint bytes written per [`BATCH_DELAY`] when nothing changes: about 30 MB/s.
+const IDLE_CHECKPOINT_BYTES: usize = 128 << 10;
+
+/// A shard's progress in a WAL rewrite.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rewrite {
+    /// Index of the current slot among the shard's slots.
+    slot_index: usize,
+    /// That slot and its cursor, if its checkpoint has started.
+    in_progress: Option<(Slot, Cursor)>,
+    owed_bytes: usize,
+    /// When the next checkpoint bytes are owed even if nothing changes.
+    due: Moment,
+}
+
+impl Rewrite {
+    /// Adds to the checkpoint bytes owed, for `bytes` of WAL growth outside of the rewrite.
+    #[inline]
+    pub(super) fn keep_up_with(&mut self, bytes: usize) {
+        self.owed_bytes += CHECKPOINT_BYTES_PER_CHANGE_BYTE * bytes;
+    }
+
+    pub(super) fn deadline(&self, now: Moment) -> Moment {
+        if self.owed_bytes >= CHUNK_BYTES_AIM { now } else { self.due }
+    }
+}
+
+impl WalBuffer {
+    /// Writes, in one turn, a checkpoint that replaces the slot's state. Returns the bytes written.
+    #[cold]
+    pub fn write_checkpoint(&mut self, state: &SlotState<'_>) -> usize {
+        self.reset_slot(state.slot);
+        WalItem::CheckpointBegin { replaces: true }.write(state.slot, &mut self.open_block.bytes);
+        let (mut cursor, mut written) = (Some(Cursor::START), 0);
+        while let Some(from) = cursor {
+            let (next, bytes) = self.write_chunk(state, from);
+            (cursor, written) = (next, written + bytes);
+        }
+        if self.rewrite.is_some() {
+            self.rewritten.insert(state.slot);
+        }
+        self.account(state.slot, state.position.last, written);
+        written
+    }
+
+    /// Logs a change that has no records, by means of a checkpoint of the whole slot.
+    #[cold]
+    pub fn log_change_as_checkpoint(&mut self, state: &SlotState<'_>) {
+        if self.is_unlogged(state.slot) {
+            self.restart_checkpoint(state.slot);
+        } else {
+            self.write_checkpoint(state);
+        }
+    }
+
+    /// The cursor of the slot's checkpoint, if one is being written.
+    pub fn checkpoint_cursor(&self, slot: Slot) -> Option<Cursor> {
+        if self.is_unlogged(slot) {
+            return self.incremental_checkpoints.get(&slot)?.cursor();
+        }
+        self.rewrite?
+            .in_progress
+            .filter(|(in_progress, _)| *in_progress == slot)
+            .map(|(_, cursor)| cursor)
+    }
+
+    /// Records that the node no longer holds a slot.
+    pub fn log_dropped(&mut self, slot: Slot) {
+        self.reset_slot(slot);
+        WalItem::Dropped.write(slot, &mut self.open_block.bytes);
+    }
+
+    /// Clears a slot's unlogged mark and checkpoint progress, when its WAL state is superseded.
+    pub(super) fn reset_slot(&mut self, slot: Slot) {
+        self.unlogged.remove(slot);
+        if self.incremental_checkpoints.remove(&slot).is_some() {
+            self.backoff.note_checkpoint(self.now.moment);
+        }
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.in_progress.take_if(|(in_progress, _)| *in_progress == slot);
+        }
+    }
+
+    /// Writes the next chunk of a checkpoint, and the end item after the last chunk. Returns the
+    /// next cursor and the bytes written.
+    pub(super) fn write_chunk(
+        &mut self,
+        state: &SlotState<'_>,
+        from: Cursor,
+    ) -> (Option<Cursor>, usize) {
+        self.seal_if_full();
+        let SlotState { slot, position, table } = *state;
+        let (before, records) = (self.open_block.bytes.len(), &mut self.chunk);
+        let next = table.write_chunk(&self.hasher, from, CHUNK_BYTES_AIM, records);
+        if !records.is_empty() {
+            WalItem::Chunk { cursor: next.map_or(u64::MAX, |next| next.below), records }
+                .write(slot, &mut self.open_block.bytes);
+        }
+        if next.is_none() {
+            WalItem::CheckpointEnd(position).write(slot, &mut self.open_block.bytes);
+        }
+        records.clear();
+        records.shrink_to(2 * CHUNK_BYTES_AIM);
+        let bytes = self.open_block.bytes.len() - before;
+        self.open_block.checkpoint_bytes += bytes;
+        (next, bytes)
+    }
+
+    /// Whether there is an unlogged slot, and the disk has capacity for its checkpoint.
+    #[inline]
+    pub(super) fn may_catch_up(&self) -> bool {
+        !self.unlogged.is_empty()
+            && (self.has_spare_capacity()
+                || self.incremental_checkpoints.values().any(IncrementalCheckpoint::owes_chunk))
+            && self.fault().is_none()
+    }
+
+    pub(super) fn has_spare_capacity(&self) -> bool {
+        self.unsynced_bytes < self.unsynced_bytes_max / 2
+    }
+
+    /// Writes checkpoints of the next unlogged slots.
+    pub(super) fn catch_up(&mut self, slots: &impl SlotSource) {
+        let (mut written, mut from) = (0, 0);
+        while written < BLOCK_BYTES_AIM
+            && self.has_small_unlogged_slots()
+            && self.has_spare_capacity()
+            && let Some(slot) = self.unlogged.first_from(from)
+        {
+            from = slot.index() + 1;
+            match slots.state(slot) {
+                _ if self.incremental_checkpoints.contains_key(&slot) => {}
+                // The slot has grown since it became unlogged, and this node may lead it by now.
+                Some(state) if self.is_large(state.table.bytes()) => {
+                    self.postpone_checkpoint(slot, state.table.bytes());
+                    self.prioritize_checkpoint(slot);
+                }
+                Some(state) => written += self.write_checkpoint(&state),
+                None => self.unlogged.remove(slot),
+            }
+        }
+        self.write_incremental_checkpoint(slots, BLOCK_BYTES_AIM.saturating_sub(written));
+    }
+
+    /// Whether any unlogged slot is small enough to checkpoint in one turn.
+    pub(super) fn has_small_unlogged_slots(&self) -> bool {
+        self.unlogged.len() > self.incremental_checkpoints.len()
+    }
+
+    /// When [`Self::catch_up`] has work.
+    pub(super) fn catch_up_due(&self) -> Moment {
+        let large = self.incremental_checkpoints.values().map(IncrementalCheckpoint::due).min();
+        large.filter(|_| !self.has_small_unlogged_slots()).unwrap_or_default().max(self.now.moment)
+    }
+
+    /// Continues the WAL rewrite by the bytes that are owed.
+    pub(super) fn continue_rewrite(&mut self, slots: &impl SlotSource) {
+        let Some(mut rewrite) = self.rewrite else { return };
+        if rewrite.due <= self.now.moment {
+            rewrite.due = self.now.moment + BATCH_DELAY;
+            if self.has_spare_capacity() {
+                rewrite.owed_bytes = rewrite.owed_bytes.max(IDLE_CHECKPOINT_BYTES);
+            }
+        }
+        let mut written = 0;
+        while rewrite.owed_bytes >= CHUNK_BYTES_AIM && written < BLOCK_BYTES_AIM {
+            let Some(slot) = slots.slot_at(rewrite.slot_index) else {
+                (self.open_block.ends_rewrite, self.rewrite) = (true, None);
+                self.rewritten.clear();
+                return self.seal();
+            };
+            let state = slots.state(slot).filter(|_| !self.rewritten.contains(slot));
+            let from = rewrite.in_progress.take().map(|(_, cursor)| cursor);
+            let bytes = if let Some(state) = state.filter(|_| self.unlogged.contains(slot)) {
+                // The rewrite stays at this slot until the slot has a checkpoint in this rewrite.
+                self.checkpoint_for_rewrite(&state)
+            } else {
+                let (next, bytes) =
+                    state.map_or((None, 0), |state| self.write_rewrite_chunk(&state, from));
+                rewrite.in_progress = next.map(|cursor| (slot, cursor));
+                rewrite.slot_index += usize::from(next.is_none());
+                bytes
+            };
+            rewrite.owed_bytes = rewrite.owed_bytes.saturating_sub(bytes);
+            written += bytes;
+        }
+        self.rewrite = Some(rewrite);
+    }
+
+    /// Like [`Self::write_chunk`], for a checkpoint that only repeats the state in the WAL.
+    fn write_rewrite_chunk(
+        &mut self,
+        state: &SlotState<'_>,
+        from: Option<Cursor>,
+    ) -> (Option<Cursor>, usize) {
+        if from.is_none() {
+            WalItem::CheckpointBegin { replaces: false }
+                .write(state.slot, &mut self.open_block.bytes);
+        }
+        self.write_chunk(state, from.unwrap_or(Cursor::START))
+    }
+}

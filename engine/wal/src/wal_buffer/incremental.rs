@@ -1,0 +1,253 @@
+//! Incremental checkpoints: a large slot replaces its state in the WAL over many turns, at the pace
+//! of the disk. Written in one turn, the checkpoint would stall the shard, double the slot's
+//! memory, and leave no buffer space for the changes that follow.
+//!
+//! The slot stays unlogged until the checkpoint completes, so a crash in between restores its older
+//! state. A change item would apply to that older state and invalidate the checkpoint. So a change
+//! behind the cursor is written as an extra chunk, and a change ahead of the cursor is picked up by
+//! the scan.
+
+use piccolo_ring::group::Cursor;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+use piccolo_store::record;
+
+use super::checkpoints::CHUNK_BYTES_AIM;
+use super::{LAG_MAX, WalBuffer};
+use crate::item::WalItem;
+use crate::position::{SlotSource, SlotState};
+
+/// A slot is large if its size exceeds the limit on unsynced bytes divided by this.
+const LARGE_SLOT_DIVISOR: usize = 4;
+/// A checkpoint advances by one byte for this many bytes of changes, however busy the disk is.
+/// Otherwise changes behind the cursor could saturate a slow disk, and the checkpoint would neither
+/// complete nor fail.
+const CHANGE_BYTES_PER_CHECKPOINT_BYTE: usize = 4;
+
+/// An incremental checkpoint that replaces a slot's state, planned or in progress.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct IncrementalCheckpoint {
+    /// When the slot became unlogged. Unused if the disk is behind.
+    since: Moment,
+    /// When the backoff pause before the checkpoint ends.
+    resumes_at: Moment,
+    /// True if the disk fell behind the slot's changes; false if a snapshot arrived.
+    is_behind: bool,
+    /// Clients or another node are waiting for the checkpoint.
+    is_urgent: bool,
+    progress: Option<Progress>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    cursor: Cursor,
+    /// The number of rewrites that had started before this checkpoint.
+    rewrites: u64,
+    /// Bytes that the checkpoint still has to write to keep pace with the changes.
+    owed_bytes: usize,
+}
+
+impl IncrementalCheckpoint {
+    pub(super) fn due(&self) -> Moment {
+        if self.is_urgent || self.progress.is_some() { Moment(0) } else { self.resumes_at }
+    }
+
+    /// Whether the next chunk must be written even if the disk is busy.
+    pub(super) fn owes_chunk(&self) -> bool {
+        self.progress.is_some_and(|progress| progress.owed_bytes >= CHUNK_BYTES_AIM)
+    }
+
+    pub(super) fn cursor(&self) -> Option<Cursor> {
+        self.progress.map(|progress| progress.cursor)
+    }
+
+    /// Whether the slot has a non-durable change that is older than the sync policy allows.
+    fn is_overdue(&self, now: Moment) -> bool {
+        self.is_behind || now.since(self.since) >= LAG_MAX
+    }
+}
+
+impl WalBuffer {
+    pub(super) fn is_large(&self, slot_bytes: usize) -> bool {
+        slot_bytes > self.unsynced_bytes_max / LARGE_SLOT_DIVISOR
+    }
+
+    /// Call before a snapshot of this size replaces a slot's entries. A large slot is checkpointed
+    /// over the next turns.
+    pub fn expect_snapshot(&mut self, slot: Slot, slot_bytes: usize) {
+        if self.is_large(slot_bytes) {
+            let (since, is_behind) = (self.now.moment, self.is_unlogged(slot));
+            let planned =
+                IncrementalCheckpoint { since, is_behind, ..IncrementalCheckpoint::default() };
+            self.incremental_checkpoints.entry(slot).or_insert(planned);
+            self.mark_unlogged(slot);
+        }
+    }
+
+    /// Discards the checkpoint progress of an unlogged slot whose entries were replaced.
+    pub fn restart_checkpoint(&mut self, slot: Slot) {
+        if let Some(checkpoint) = self.incremental_checkpoints.get_mut(&slot) {
+            checkpoint.progress = None;
+        }
+    }
+
+    /// Call when the disk has fallen behind an unlogged slot. If the slot is large, its checkpoint
+    /// restarts after a pause.
+    pub(super) fn postpone_checkpoint(&mut self, slot: Slot, slot_bytes: usize) {
+        match self.incremental_checkpoints.get(&slot) {
+            None if !self.is_large(slot_bytes) => return,
+            Some(IncrementalCheckpoint { progress: None, is_behind: true, .. }) => return,
+            Some(IncrementalCheckpoint { progress: Some(_), .. }) => {
+                self.backoff.note_checkpoint(self.now.moment);
+            }
+            _ => {}
+        }
+        let resumes_at = self.backoff.next(self.now.moment);
+        let postponed = IncrementalCheckpoint {
+            resumes_at,
+            is_behind: true,
+            ..IncrementalCheckpoint::default()
+        };
+        self.incremental_checkpoints.insert(slot, postponed);
+    }
+
+    /// Gives the slot's checkpoint priority and skips its pause, because a caller waits for it.
+    pub fn prioritize_checkpoint(&mut self, slot: Slot) {
+        if let Some(checkpoint) = self.incremental_checkpoints.get_mut(&slot) {
+            checkpoint.is_urgent = true;
+        }
+    }
+
+    pub fn has_incremental_checkpoint(&self, slot: Slot) -> bool {
+        self.incremental_checkpoints.contains_key(&slot)
+    }
+
+    /// Whether writes to a slot must wait until its checkpoint completes.
+    #[inline]
+    pub fn awaits_checkpoint(&self, slot: Slot) -> bool {
+        self.has_unlogged_slots()
+            && self.fault().is_none()
+            && self
+                .incremental_checkpoints
+                .get(&slot)
+                .is_some_and(|it| it.is_overdue(self.now.moment))
+    }
+
+    /// Whether the disk counts as slow because of an unlogged slot. The checkpoint after a snapshot
+    /// may take as long as it needs if nothing waits for it.
+    pub fn has_overdue_unlogged_slots(&self) -> bool {
+        let counts = |it: &IncrementalCheckpoint| {
+            it.is_behind || it.is_urgent && it.is_overdue(self.now.moment)
+        };
+        self.has_small_unlogged_slots() || self.incremental_checkpoints.values().any(counts)
+    }
+
+    /// Adds the records of a change that are behind the cursor to the slot's checkpoint, if any.
+    #[cold]
+    pub(super) fn add_change_to_checkpoint(&mut self, slot: Slot, records: &[u8]) {
+        let Some(Cursor { below, .. }) = self.checkpoint_cursor(slot) else { return };
+        let (mut rest, mut behind) = (records, Vec::new());
+        while !rest.is_empty() {
+            let before = rest;
+            let Ok(Some((_, record))) = record::take_next(&mut rest) else {
+                return self.restart_checkpoint(slot);
+            };
+            if record.key().is_none_or(|key| self.hasher.hash(key) < below) {
+                behind.extend_from_slice(&before[..before.len() - rest.len()]);
+            }
+        }
+        self.append_to_checkpoint(slot, below, &behind);
+    }
+
+    /// Adds records to a checkpoint without moving its cursor.
+    pub(super) fn append_to_checkpoint(&mut self, slot: Slot, below: u64, behind: &[u8]) {
+        if !behind.is_empty() {
+            WalItem::Chunk { cursor: below, records: behind }
+                .write(slot, &mut self.open_block.bytes);
+            if let Some(progress) =
+                self.incremental_checkpoints.get_mut(&slot).and_then(|it| it.progress.as_mut())
+            {
+                progress.owed_bytes += behind.len().div_ceil(CHANGE_BYTES_PER_CHECKPOINT_BYTE);
+            }
+            if let Some(rewrite) = &mut self.rewrite {
+                rewrite.keep_up_with(behind.len());
+            }
+            self.seal_if_full();
+        }
+    }
+
+    /// Writes about `bytes_aim` bytes of the checkpoint with the highest priority.
+    pub(super) fn write_incremental_checkpoint(
+        &mut self,
+        slots: &impl SlotSource,
+        bytes_aim: usize,
+    ) {
+        let due = self.incremental_checkpoints.iter().filter(|(_, it)| self.may_write(it));
+        let first = due.min_by_key(|(_, it)| (!it.is_urgent, it.progress.is_none()));
+        let Some((&slot, _)) = first else { return };
+        let Some(state) = slots.state(slot) else { return self.reset_slot(slot) };
+        let mut written = 0;
+        while written < bytes_aim
+            && self.incremental_checkpoints.get(&slot).is_some_and(|it| self.may_write(it))
+        {
+            written += self.write_incremental_chunk(&state);
+        }
+    }
+
+    fn may_write(&self, checkpoint: &IncrementalCheckpoint) -> bool {
+        checkpoint.owes_chunk() || self.has_spare_capacity() && checkpoint.due() <= self.now.moment
+    }
+
+    /// Completes the checkpoints of received snapshots at once, for a node that is stopping.
+    pub fn finish_snapshot_checkpoints(&mut self, slots: &impl SlotSource) {
+        while let Some((&slot, _)) =
+            self.incremental_checkpoints.iter().find(|(_, it)| !it.is_behind)
+        {
+            if let Some(state) = slots.state(slot) {
+                self.write_incremental_chunk(&state);
+            } else {
+                self.reset_slot(slot);
+            }
+        }
+    }
+
+    /// Continues the checkpoint of an unlogged slot that a rewrite has reached. Returns the bytes
+    /// written. A rewrite must also finish on a full or slow disk, where the slot's changes would
+    /// abort every incremental checkpoint, so there the checkpoint is written in one turn.
+    pub(super) fn checkpoint_for_rewrite(&mut self, state: &SlotState<'_>) -> usize {
+        let checkpoint = self.incremental_checkpoints.get(&state.slot);
+        if self.fault().is_none() && checkpoint.is_some_and(|it| it.due() <= self.now.moment) {
+            self.write_incremental_chunk(state)
+        } else {
+            self.write_checkpoint(state)
+        }
+    }
+
+    /// Writes the next chunk; after the last, the slot is logged again. Returns the bytes written.
+    fn write_incremental_chunk(&mut self, state: &SlotState<'_>) -> usize {
+        let slot = state.slot;
+        let progress =
+            self.incremental_checkpoints.get(&slot).and_then(|checkpoint| checkpoint.progress);
+        let progress = progress.unwrap_or_else(|| {
+            WalItem::CheckpointBegin { replaces: true }.write(slot, &mut self.open_block.bytes);
+            Progress { cursor: Cursor::START, rewrites: self.status.rewrites, owed_bytes: 0 }
+        });
+        let (next, bytes) = self.write_chunk(state, progress.cursor);
+        if let Some(cursor) = next {
+            let progress = Progress {
+                cursor,
+                owed_bytes: progress.owed_bytes.saturating_sub(bytes),
+                ..progress
+            };
+            self.incremental_checkpoints.entry(slot).or_default().progress = Some(progress);
+            return bytes;
+        }
+        self.reset_slot(slot);
+        // A checkpoint that predates the rewrite has chunks in segments that will be deleted.
+        if self.rewrite.is_some() && progress.rewrites == self.status.rewrites {
+            self.rewritten.insert(slot);
+        }
+        self.account(slot, state.position.last, 0);
+        bytes
+    }
+}

@@ -1,0 +1,361 @@
+//! The WAL writer: appends blocks, schedules fsyncs, starts rewrites, and retries after disk
+//! failures.
+
+mod chain;
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use piccolo_gossip::Roster;
+use piccolo_schema::time::{Moment, Now};
+
+use super::directory::{Directory, is_out_of_space};
+use super::message::{Block, DiskFault, DiskStatus};
+use super::policy::SyncPolicy;
+use super::space::Space;
+pub(crate) use chain::SegmentChain;
+
+/// Time between the starts of two fsyncs under `everysec`, and under `never`.
+const SYNC_INTERVAL_EVERYSEC: Duration = Duration::from_millis(200);
+const SYNC_INTERVAL_NEVER: Duration = Duration::from_secs(30);
+/// An fsync starts early once the unsynced bytes reach a shard's limit divided by this, since
+/// blocks stay in memory until they are durable.
+const EARLY_SYNC_DIVISOR: u64 = 16;
+/// Time between retries after a disk failure.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between checks of the free space, unless much is written.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Writes the WAL of a node.
+#[derive(Debug)]
+pub struct Writer<D> {
+    chain: SegmentChain<D>,
+    /// The roster waiting to be written, with its number; and the number of the last durable one.
+    roster: Option<(u64, Roster)>,
+    roster_written: u64,
+    policy: SyncPolicy,
+    segment_bytes: u64,
+    /// Size of the largest block so far: as much may arrive again before writes can be refused.
+    longest_block: u64,
+    /// Blocks not known to be durable. After a failure they are written again, to a new segment.
+    blocks: VecDeque<Block>,
+    /// How many of these blocks are written, and how many the running fsync covers.
+    written: usize,
+    syncing: Option<usize>,
+    sync_due: Moment,
+    /// When an empty block is due, which records that the previous block was durable.
+    sync_marker_due: Moment,
+    /// For each shard: the sequence number of its last durable block.
+    synced: Vec<u64>,
+    rewrite: Option<Rewrite>,
+    space_check_due: Moment,
+    /// When to retry after a disk failure.
+    retry_due: Option<Moment>,
+    failure: Option<DiskFault>,
+    pub stats: WalStats,
+}
+
+/// A WAL rewrite in progress: all slots are checkpointed so that older segments can be deleted.
+#[derive(Clone, Copy, Debug)]
+struct Rewrite {
+    first_segment: u64,
+    /// The number of shards whose checkpoints are not all durable yet.
+    shards_left: usize,
+    checkpoint_bytes: u64,
+}
+
+/// Statistics and health of the WAL.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WalStats {
+    pub wal_bytes: u64,
+    pub free_bytes: u64,
+    pub change_bytes: u64,
+    pub checkpoint_bytes: u64,
+    pub(crate) rewrites: u64,
+    pub failures: u64,
+    pub(crate) is_full: bool,
+    /// Segments were deleted externally: only memory has all data until the WAL is rewritten.
+    pub lacks_segments: bool,
+}
+
+impl<D: Directory> Writer<D> {
+    /// Creates a writer that appends to an existing WAL, for this many shards.
+    pub(crate) fn new(
+        chain: SegmentChain<D>,
+        policy: SyncPolicy,
+        segment_bytes: u64,
+        shards: u16,
+    ) -> Self {
+        // At least two thirds of the bytes written during a rewrite are checkpoints.
+        let rewrite = chain.unfinished_rewrite().map(|(first_segment, bytes)| Rewrite {
+            first_segment,
+            shards_left: shards.into(),
+            checkpoint_bytes: bytes / 3 * 2,
+        });
+        let stats = WalStats {
+            rewrites: rewrite.is_some().into(),
+            wal_bytes: chain.bytes(),
+            ..WalStats::default()
+        };
+        Self {
+            chain,
+            roster: None,
+            roster_written: 0,
+            longest_block: 0,
+            policy,
+            segment_bytes,
+            blocks: VecDeque::new(),
+            written: 0,
+            syncing: None,
+            sync_due: Moment(0),
+            sync_marker_due: Moment::NEVER,
+            synced: vec![0; shards.into()],
+            rewrite,
+            space_check_due: Moment(0),
+            retry_due: None,
+            failure: None,
+            stats,
+        }
+    }
+
+    /// Queues the roster with this number for writing, replacing any queued roster.
+    pub fn push_roster(&mut self, number: u64, roster: Roster) {
+        self.roster = Some((number, roster));
+    }
+
+    /// The number of the last durable roster.
+    pub fn roster_written(&self) -> u64 {
+        self.roster_written
+    }
+
+    /// Queues a block for writing.
+    pub fn push(&mut self, block: Block) {
+        if block.is_urgent {
+            self.sync_due = Moment(0);
+        }
+        self.stats.checkpoint_bytes += block.checkpoint_bytes as u64;
+        self.stats.change_bytes += (block.item_bytes - block.checkpoint_bytes) as u64;
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.checkpoint_bytes += block.checkpoint_bytes as u64;
+        }
+        self.longest_block = self.longest_block.max(block.item_bytes as u64);
+        self.blocks.push_back(block);
+    }
+
+    /// The status to send to a shard.
+    pub fn status(&self, shard: usize) -> DiskStatus {
+        DiskStatus {
+            synced: self.synced[shard],
+            rewrites: self.stats.rewrites,
+            fault: self.fault(),
+        }
+    }
+
+    pub fn fault(&self) -> Option<DiskFault> {
+        let lack = self.stats.lacks_segments.then_some(DiskFault::Failed);
+        self.failure.or(lack).or(self.stats.is_full.then_some(DiskFault::Full))
+    }
+
+    pub fn directory(&self) -> &D {
+        &self.chain.directory
+    }
+
+    pub fn is_rewriting(&self) -> bool {
+        self.rewrite.is_some()
+    }
+
+    /// When the writer next has work, even if no block arrives and no fsync completes.
+    pub fn deadline(&self) -> Moment {
+        let waits = self.written > 0 && self.syncing.is_none();
+        self.retry_due.unwrap_or(if waits {
+            self.sync_due.min(self.space_check_due)
+        } else {
+            self.space_check_due
+        })
+    }
+
+    /// Does the writes, fsyncs and checks that are due. `data_bytes` is the size of all entries, if
+    /// known.
+    ///
+    /// # Errors
+    ///
+    /// A disk operation failed. It is retried later.
+    pub fn work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+        if self.retry_due.is_some_and(|due| now.moment < due) {
+            return Ok(());
+        }
+        let result = self.try_work(now, data_bytes);
+        self.retry_due = result.is_err().then(|| now.moment + RETRY_INTERVAL);
+        self.failure = result.as_ref().err().map(|error| {
+            if is_out_of_space(error) { DiskFault::Exhausted } else { DiskFault::Failed }
+        });
+        if result.is_err() {
+            self.stats.failures += 1;
+            self.abandon_segment();
+        }
+        result
+    }
+
+    fn try_work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
+        self.write_roster()?;
+        if !self.has_wal() {
+            self.space_check_due = now.moment + SPACE_CHECK_INTERVAL;
+            self.stats.free_bytes = self.chain.directory.free_bytes()?;
+            return Ok(());
+        }
+        self.end_sync(false)?;
+        if self.blocks.iter().skip(self.written).any(|block| block.item_bytes > 0) {
+            self.sync_marker_due = now.moment + SYNC_INTERVAL_EVERYSEC;
+        } else if self.blocks.is_empty() && self.sync_marker_due <= now.moment {
+            self.push_sync_marker(now);
+        }
+        self.write()?;
+        let is_sync_early = self.chain.unsynced_bytes()
+            >= self.segment_bytes / self.synced.len() as u64 / EARLY_SYNC_DIVISOR;
+        if self.policy == SyncPolicy::Always || self.retry_due.is_some() {
+            self.sync()?;
+        } else if self.written > 0
+            && self.syncing.is_none()
+            && (is_sync_early || self.sync_due <= now.moment)
+        {
+            self.chain.begin_sync()?;
+            self.syncing = Some(self.written);
+            let pause = if self.policy == SyncPolicy::Never {
+                SYNC_INTERVAL_NEVER
+            } else {
+                SYNC_INTERVAL_EVERYSEC
+            };
+            self.sync_due = now.moment + pause;
+        }
+        if let Some(rewrite) = self.rewrite.filter(|rewrite| rewrite.shards_left == 0) {
+            self.chain.delete_before(rewrite.first_segment)?;
+            (self.rewrite, self.space_check_due) = (None, now.moment);
+        }
+        let grown = self.chain.bytes().saturating_sub(self.stats.wal_bytes);
+        if self.space_check_due <= now.moment || grown >= self.segment_bytes / EARLY_SYNC_DIVISOR {
+            self.space_check_due = now.moment + SPACE_CHECK_INTERVAL;
+            match data_bytes {
+                Some(data) => self.check_space(data)?,
+                None => self.stats.free_bytes = self.chain.directory.free_bytes()?,
+            }
+        }
+        Ok(())
+    }
+
+    fn write_roster(&mut self) -> io::Result<()> {
+        if let Some((number, roster)) = &self.roster {
+            self.chain.write_roster(roster)?;
+            (self.roster_written, self.roster) = (*number, None);
+        }
+        Ok(())
+    }
+
+    fn has_wal(&self) -> bool {
+        self.chain.has_cluster() && !self.synced.is_empty()
+    }
+
+    /// Makes everything durable, for a node that is stopping.
+    ///
+    /// # Errors
+    ///
+    /// Some data could not be made durable.
+    pub fn close(mut self, now: Now) -> io::Result<()> {
+        self.write_roster()?;
+        if !self.has_wal() {
+            return Ok(());
+        }
+        if !self.blocks.is_empty() || self.sync_marker_due != Moment::NEVER {
+            self.write()?;
+            self.sync()?;
+            self.push_sync_marker(now);
+            self.write()?;
+            self.sync()?;
+        }
+        // The WAL is valid without the seal, for which a full disk may have no space.
+        drop(self.chain.seal());
+        self.chain.is_complete()?.then_some(()).ok_or(io::Error::other("WAL segments were deleted"))
+    }
+
+    fn push_sync_marker(&mut self, now: Now) {
+        self.blocks.push_back(Block { wall: now.wall, ..Block::new(0, 0, 0) });
+        self.sync_marker_due = Moment::NEVER;
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        if self.chain.open_bytes().is_none() {
+            self.chain.begin_segment()?;
+        }
+        while self.written < self.blocks.len() {
+            if self.chain.open_bytes() >= Some(self.segment_bytes) {
+                self.sync()?;
+                self.chain.begin_segment()?;
+            }
+            self.chain.append(&mut self.blocks[self.written])?;
+            self.written += 1;
+        }
+        Ok(())
+    }
+
+    /// Blocks until everything written is durable.
+    fn sync(&mut self) -> io::Result<()> {
+        // The kernel reports a write error only once, possibly to the other of two concurrent
+        // fsyncs.
+        self.end_sync(true)?;
+        if self.written > 0 {
+            self.chain.sync()?;
+            self.mark_synced(self.written);
+        }
+        Ok(())
+    }
+
+    fn end_sync(&mut self, wait: bool) -> io::Result<()> {
+        if let Some(count) = self.syncing
+            && let Some(result) = self.chain.directory.end_sync(wait)
+        {
+            self.syncing = None;
+            result?;
+            self.mark_synced(count);
+        }
+        Ok(())
+    }
+
+    fn mark_synced(&mut self, count: usize) {
+        self.written -= count;
+        for block in self.blocks.drain(..count) {
+            self.chain.note_synced(&block);
+            let synced = &mut self.synced[usize::from(block.shard)];
+            *synced = block.block_seq.max(*synced);
+            if let Some(rewrite) = &mut self.rewrite {
+                rewrite.shards_left -= usize::from(block.ends_rewrite);
+            }
+        }
+    }
+
+    /// A failed fsync is never retried on the same file: the kernel may have dropped the dirty
+    /// pages and then report success.
+    fn abandon_segment(&mut self) {
+        // Whatever the result, blocks that are not known to be durable are written again.
+        drop(self.end_sync(true));
+        self.chain.abandon_segment();
+        self.written = 0;
+    }
+
+    fn check_space(&mut self, data: u64) -> io::Result<()> {
+        let (wal, free) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
+        let burst = self.longest_block.min(data);
+        let space = Space { segment: self.segment_bytes, burst, wal, free, data };
+        (self.stats.wal_bytes, self.stats.free_bytes) = (wal, free);
+        self.stats.is_full =
+            space.is_full(self.rewrite.map_or(0, |rewrite| rewrite.checkpoint_bytes));
+        self.stats.lacks_segments = !self.chain.is_complete()?;
+        let is_due = self.stats.lacks_segments || space.wants_rewrite(self.chain.files());
+        if self.rewrite.is_none() && is_due {
+            self.sync()?;
+            let (first_segment, shards_left) = (self.chain.begin_rewrite()?, self.synced.len());
+            self.rewrite = Some(Rewrite { first_segment, shards_left, checkpoint_bytes: 0 });
+            self.stats.rewrites += 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,252 @@
+//! The chain of WAL segments: creating, appending to and deleting them. Every step is crash-safe:
+//! it leaves readable files whenever the power fails.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use piccolo_gossip::Roster;
+use piccolo_schema::ids::NodeId;
+
+use crate::directory::{Directory, is_out_of_space};
+use crate::error::FORMAT;
+use crate::message::Block;
+use crate::node_file::{COPIES, NodeFile};
+use crate::reader::Reader;
+use crate::segment::{
+    BlockHeader, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, segment_number,
+};
+
+/// The temporary name of a new segment until its header is durable.
+const TEMP_SEGMENT_NAME: &str = "next.tmp";
+
+/// Only a copy-on-write file system needs free space to overwrite the `node` file.
+const START_UNRECORDED: &str =
+    "the node must record its start before it votes; free 1 MiB on this disk, and start it again";
+
+/// The segments of a WAL that is being written.
+#[derive(Debug)]
+pub(crate) struct SegmentChain<D> {
+    pub(super) directory: D,
+    node: NodeFile,
+    instance: NodeId,
+    /// The size of each closed, non-empty segment, by number.
+    closed: BTreeMap<u64, u64>,
+    open: Option<OpenSegment>,
+    /// The number of the last durable block.
+    synced_block: u64,
+}
+
+/// The segment that blocks are appended to.
+#[derive(Debug)]
+struct OpenSegment {
+    number: u64,
+    name: String,
+    seed: u64,
+    next_block: u64,
+    bytes: u64,
+    synced_bytes: u64,
+}
+
+impl<D: Directory> SegmentChain<D> {
+    /// Resumes after the last block of `reader`, which must have read the whole WAL.
+    pub(crate) fn resume(
+        mut directory: D,
+        mut node: NodeFile,
+        reader: &Reader,
+        instance: NodeId,
+    ) -> io::Result<Self> {
+        // The id must be durable before this process can vote: see `WalLoader::next_id`.
+        node.process = Some(instance);
+        // A process that was killed may have left its last writes in the page cache only.
+        if node.roster.cluster.is_some() {
+            let is_alone = node.roster.expected().next().is_none();
+            node.sync_after_read(&mut directory)?;
+            match node.write(&mut directory) {
+                // A node without other members has no vote that a later process could use again.
+                Err(error) if is_out_of_space(&error) && is_alone => {}
+                Err(error) if is_out_of_space(&error) => {
+                    return Err(io::Error::new(
+                        error.kind(),
+                        format!("{error}: {START_UNRECORDED}"),
+                    ));
+                }
+                written => written?,
+            }
+        }
+        let mut closed = BTreeMap::new();
+        for segment in &reader.segments {
+            let (number, name) = (segment.header.number, segment_name(segment.header.number));
+            directory.sync(&name)?;
+            directory.close(&name);
+            closed.extend(
+                (segment.header.first_block < reader.next_block).then_some((number, segment.bytes)),
+            );
+        }
+        Ok(Self {
+            directory,
+            node,
+            instance,
+            closed,
+            open: None,
+            synced_block: reader.next_block - 1,
+        })
+    }
+
+    /// Whether the node has a cluster id, which every segment header needs.
+    pub(super) fn has_cluster(&self) -> bool {
+        self.node.roster.cluster.is_some()
+    }
+
+    /// Writes the roster to the `node` file.
+    pub(super) fn write_roster(&mut self, roster: &Roster) -> io::Result<()> {
+        self.node.roster.clone_from(roster);
+        self.node.write(&mut self.directory)
+    }
+
+    /// The total size of all segments.
+    pub(super) fn bytes(&self) -> u64 {
+        self.closed.values().sum::<u64>() + self.open_bytes().unwrap_or(0)
+    }
+
+    pub(super) fn files(&self) -> u64 {
+        self.closed.len() as u64 + 1
+    }
+
+    /// The size of the open segment, if there is one.
+    pub(super) fn open_bytes(&self) -> Option<u64> {
+        self.open.as_ref().map(|open| open.bytes)
+    }
+
+    pub(super) fn unsynced_bytes(&self) -> u64 {
+        self.open.as_ref().map_or(0, |open| open.bytes - open.synced_bytes)
+    }
+
+    /// Starts a segment after the last durable block and returns its number. It replaces an empty
+    /// last segment, so that repeated disk failures do not accumulate files.
+    pub(super) fn begin_segment(&mut self) -> io::Result<u64> {
+        self.close_segment();
+        let number =
+            self.closed.last_key_value().map_or(self.node.segments.start, |(last, _)| last + 1);
+        let (cluster, first_block) = (self.node.roster.cluster, self.synced_block + 1);
+        let (header, name) = (
+            SegmentHeader { cluster, instance: self.instance, number, first_block },
+            segment_name(number),
+        );
+        self.directory.write(TEMP_SEGMENT_NAME, 0, &header.bytes())?;
+        self.directory.sync(TEMP_SEGMENT_NAME)?;
+        self.directory.rename(TEMP_SEGMENT_NAME, &name)?;
+        self.directory.sync_names()?;
+        self.node.segments.end = number + 1;
+        self.delete_before(self.node.segments.start)?;
+        let bytes = SEGMENT_HEADER_BYTES as u64;
+        self.open = Some(OpenSegment {
+            number,
+            name,
+            seed: header.seed(),
+            next_block: first_block,
+            bytes,
+            synced_bytes: bytes,
+        });
+        Ok(number)
+    }
+
+    /// Starts the first segment of a rewrite, and records it for the next instance. Returns its
+    /// number.
+    pub(super) fn begin_rewrite(&mut self) -> io::Result<u64> {
+        self.node.rewrite = self.begin_segment()?;
+        self.node.write(&mut self.directory)?;
+        Ok(self.node.rewrite)
+    }
+
+    /// The first segment of a rewrite that the previous instance started, and the bytes since.
+    pub(super) fn unfinished_rewrite(&self) -> Option<(u64, u64)> {
+        let first = self.node.unfinished_rewrite()?;
+        Some((first, self.closed.range(first..).map(|(_, bytes)| bytes).sum()))
+    }
+
+    fn close_segment(&mut self) {
+        let Some(open) = self.open.take() else { return };
+        self.directory.close(&open.name);
+        if open.synced_bytes > SEGMENT_HEADER_BYTES as u64 {
+            self.closed.insert(open.number, open.synced_bytes);
+        }
+    }
+
+    /// Closes the open segment and truncates it to its durable length: the page cache might show
+    /// the rest to the next instance and yet never write it.
+    pub(super) fn abandon_segment(&mut self) {
+        if let Some(open) = &self.open {
+            // If this fails too, the next segment's header marks the extra blocks as invalid.
+            drop(self.directory.truncate(&open.name, open.synced_bytes));
+        }
+        self.close_segment();
+    }
+
+    pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
+        if block.has_rename && self.node.format < FORMAT {
+            // The format is raised first, so that an older release refuses the directory instead of
+            // reporting damage. After a failure, starting the next segment writes the file again.
+            self.node.format = FORMAT;
+            self.node.write(&mut self.directory)?;
+        }
+        let open = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let Block { item_bytes, shard, wall, .. } = *block;
+        let header = BlockHeader {
+            item_bytes,
+            shard,
+            number: open.next_block,
+            synced: self.synced_block,
+            wall,
+        };
+        header.seal(&mut block.bytes, open.seed);
+        self.directory.write(&open.name, open.bytes, &block.bytes)?;
+        open.bytes += block.bytes.len() as u64;
+        open.next_block += 1;
+        Ok(())
+    }
+
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.directory.sync(&self.open.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
+    }
+
+    pub(super) fn begin_sync(&mut self) -> io::Result<()> {
+        self.directory.begin_sync(&self.open.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
+    }
+
+    /// Records that the next block is durable.
+    pub(super) fn note_synced(&mut self, block: &Block) {
+        self.synced_block += 1;
+        if let Some(open) = &mut self.open {
+            open.synced_bytes += block.bytes.len() as u64;
+        }
+    }
+
+    /// Whether all closed segments still exist. Fails if a file that is being written was deleted.
+    pub(super) fn is_complete(&mut self) -> io::Result<bool> {
+        let names = BTreeSet::from_iter(self.directory.names()?);
+        let mut written = self.open.iter().map(|open| open.name.as_str()).chain(COPIES);
+        match written.find(|name| !names.contains(*name)) {
+            Some(name) => Err(io::Error::other(format!("{name} has been deleted"))),
+            None => Ok(self.closed.keys().all(|number| names.contains(&segment_name(*number)))),
+        }
+    }
+
+    /// Records the end of the WAL in the `node` file, so that a truncated copy is detected.
+    pub(super) fn seal(&mut self) -> io::Result<()> {
+        self.node.durable_block = self.synced_block;
+        self.node.write(&mut self.directory)
+    }
+
+    /// Records this segment as the first live one in the `node` file, then deletes older segments.
+    pub(super) fn delete_before(&mut self, number: u64) -> io::Result<()> {
+        self.node.segments.start = number;
+        self.node.write(&mut self.directory)?;
+        self.closed = self.closed.split_off(&number);
+        for name in self.directory.names()? {
+            if segment_number(&name).is_some_and(|old| old < number) {
+                self.directory.remove(&name)?;
+            }
+        }
+        Ok(())
+    }
+}
