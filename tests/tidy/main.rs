@@ -46,7 +46,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
 const SHARD_LAYERS: &[&[&str]] = &[
     &["turn"],
     &["inbound", "probe"],
-    &["console"],
+    &["server_commands"],
     &["clients", "maintenance"],
     &["slots"],
     &["env"],

@@ -11,7 +11,7 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | `console` | answers commands about a connection, the node and the cluster |
+//! | `server_commands` | answers commands about a connection, the node and the cluster |
 //! | `clients` | parses commands, forwards them to their leaders, and keeps replies in order |
 //! | `maintenance` | runs background work: elections, slot migration, expiry, statistics |
 //! | `slots` | executes, replicates, and decides when a write is acknowledged |
@@ -21,7 +21,6 @@
 //! A lower part never calls a higher one. It queues events, which the shard dispatches upward.
 
 mod clients;
-mod console;
 mod context;
 mod env;
 mod inbound;
@@ -29,6 +28,7 @@ mod maintenance;
 mod mesh;
 mod peers;
 mod probe;
+mod server_commands;
 mod slots;
 mod task;
 #[cfg(test)]
@@ -70,11 +70,11 @@ use piccolo_wal::wal_buffer::WalBuffer;
 
 use clients::Clients;
 use clients::batch::Batch;
-use console::Console;
 use context::Context;
 use env::ShardEnv;
 use inbound::{Inbound, InboundBuffers};
 use maintenance::Maintenance;
+use server_commands::ServerCommands;
 use slots::Slots;
 use slots::durability::Durability;
 use transport::RemoteKind;
@@ -82,7 +82,7 @@ use transport::RemoteKind;
 /// One shard of a node.
 #[derive(Debug)]
 pub struct Shard {
-    console: Console,
+    server_commands: ServerCommands,
     clients: Clients,
     maintenance: Maintenance,
     slots: Slots,
@@ -101,7 +101,7 @@ impl Shard {
     pub fn new(config: ShardConfig, now: Now) -> Self {
         let context = Context::new(config, now);
         Self {
-            console: Console::default(),
+            server_commands: ServerCommands::default(),
             clients: Clients::new(&context),
             maintenance: Maintenance::new(now.moment),
             slots: Slots::new(&context),
@@ -167,7 +167,7 @@ impl Shard {
 
     /// Handles a control message from the node.
     pub fn control(&mut self, control: Control) {
-        let Self { console, clients, maintenance, slots, env, .. } = self;
+        let Self { server_commands, clients, maintenance, slots, env, .. } = self;
         match control {
             Control::Enter { cluster, create } => {
                 env.context.enter(cluster);
@@ -188,7 +188,7 @@ impl Shard {
                 env.peers.sync_with_members(&mut env.context);
                 slots.update_rename_support(&env.context);
                 slots.update_safeguards(&env.context);
-                console.members_changed();
+                server_commands.members_changed();
             }
             Control::Supported { by, epoch } => slots.epoch_changed(env, by, epoch),
             Control::Wish(target) => {
@@ -378,8 +378,16 @@ impl Shard {
 
     #[inline(never)]
     fn with_inbound(&mut self, handle: impl FnOnce(&mut Inbound<'_>)) {
-        let Self { console, clients, maintenance, slots, env, inbound_buffers: buffers, .. } = self;
-        handle(&mut Inbound { console, clients, maintenance, slots, env, buffers });
+        let Self {
+            server_commands,
+            clients,
+            maintenance,
+            slots,
+            env,
+            inbound_buffers: buffers,
+            ..
+        } = self;
+        handle(&mut Inbound { server_commands, clients, maintenance, slots, env, buffers });
         self.dispatch_events();
     }
 }

@@ -9,7 +9,6 @@ use piccolo_schema::slot_message::SlotMessage;
 
 use crate::shard::clients::Clients;
 use crate::shard::clients::batch::BATCH_COMMANDS_MAX;
-use crate::shard::console::Console;
 use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::mesh::answers::Answer;
@@ -17,13 +16,14 @@ use crate::shard::mesh::batch::MeshBatch;
 use crate::shard::mesh::work::{Requester, ReturnAddress, Source, Work};
 use crate::shard::peers::link::Remote;
 use crate::shard::peers::unauthenticated::UNAUTHENTICATED_FRAME_BYTES_MAX;
+use crate::shard::server_commands::ServerCommands;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 
 /// The parts that handle inbound messages, borrowed for one call.
 pub(super) struct Inbound<'a> {
-    pub(super) console: &'a mut Console,
+    pub(super) server_commands: &'a mut ServerCommands,
     pub(super) clients: &'a mut Clients,
     pub(super) maintenance: &'a mut Maintenance,
     pub(super) slots: &'a mut Slots,
@@ -162,14 +162,14 @@ impl Inbound<'_> {
         self.buffers.messages.append(&mut batch.slots);
         self.deliver_messages();
         self.serve_batch(from, &batch);
-        let Self { console, clients, slots, env, .. } = self;
+        let Self { server_commands, clients, slots, env, .. } = self;
         clients.on_answers(slots, env, &batch.answers);
-        for (number, answer) in &batch.errand_replies {
+        for (number, answer) in &batch.shard_replies {
             clients.on_shard_answer(*number, answer);
         }
-        for (number, request) in &batch.errands {
-            let answer = console.run_shard_request(clients, slots, env, request);
-            env.mesh.batch_for(from).errand_replies.push((*number, answer));
+        for (number, request) in &batch.shard_requests {
+            let answer = server_commands.run_shard_request(clients, slots, env, request);
+            env.mesh.batch_for(from).shard_replies.push((*number, answer));
         }
         env.mesh.recycle(batch);
     }

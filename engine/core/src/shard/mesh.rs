@@ -55,7 +55,7 @@ impl Mesh {
     /// Sends every sibling a request whose answer is ignored.
     pub(crate) fn broadcast(&mut self, request: &shard_request::ShardRequest) {
         for (_, batch) in (0..).zip(&mut self.outbound).filter(|(shard, _)| *shard != self.index) {
-            batch.errands.push((usize::MAX, request.clone()));
+            batch.shard_requests.push((usize::MAX, request.clone()));
         }
     }
 

@@ -159,8 +159,8 @@ pub(super) fn connection_ids(count: usize) -> Vec<ConnectionId> {
 
 /// Changes a setting in this shard only.
 pub(super) fn configure(shard: &mut Shard, setting: &Setting) {
-    let Shard { console, clients, slots, env, .. } = shard;
-    console.run_shard_request(
+    let Shard { server_commands, clients, slots, env, .. } = shard;
+    server_commands.run_shard_request(
         clients,
         slots,
         env,

@@ -11,10 +11,10 @@ use crate::shard::Shard;
 use crate::shard::clients::batch::{Batch, Item};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::invocation::{DispatchResult, Invocation};
-use crate::shard::console::dispatch::ConsoleCall;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::peers::LinkEvent;
+use crate::shard::server_commands::dispatch::ServerCall;
 use crate::shard::slots::fast_path::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
@@ -85,7 +85,7 @@ impl Shard {
         }
         maintenance.tick(slots, env, &liveness_changes);
         slots.drop_idle_history(env.context.now.moment);
-        slots.scripts.last_save = super::console::last_save(&env.context);
+        slots.scripts.last_save = super::server_commands::last_save(&env.context);
         if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {
             env.context.warn(warning);
         }
@@ -250,7 +250,7 @@ impl Shard {
     /// command has to wait; it is then parsed again later.
     #[inline(never)]
     fn run_slow_path(&mut self, connection_id: ConnectionId, item: &Item, spans: &[Span]) -> bool {
-        let Self { console, clients, slots, env, .. } = self;
+        let Self { server_commands, clients, slots, env, .. } = self;
         let (command, inbox) = match clients.begin_command(&mut env.context, connection_id, item) {
             ControlFlow::Continue(begun) => begun,
             ControlFlow::Break(done) => return done,
@@ -262,9 +262,10 @@ impl Shard {
         let taken = match clients.dispatch(slots, env, &call) {
             DispatchResult::Taken => true,
             DispatchResult::Waits => false,
-            DispatchResult::ForConsole(which) => {
-                let mut dialogue = ConsoleCall { connection_id, console, clients, slots, env };
-                dialogue.answer(which, &call.args, body.len())
+            DispatchResult::ForServer(which) => {
+                let mut server_call =
+                    ServerCall { connection_id, server_commands, clients, slots, env };
+                server_call.answer(which, &call.args, body.len())
             }
         };
         clients.end_command(&mut env.context, connection_id, inbox, taken);

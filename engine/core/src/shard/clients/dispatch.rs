@@ -1,5 +1,5 @@
 //! Dispatches parsed commands: to the fast path, the MULTI queue, one slot, several slots, or the
-//! console.
+//! server commands.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -228,9 +228,9 @@ impl Clients {
             return self.deny(connection_id, &text);
         }
         let taken = match (command.place, slot) {
-            (Place::Session(which), _) => return DispatchResult::ForConsole(which),
+            (Place::Session(which), _) => return DispatchResult::ForServer(which),
             // COMMAND is the only container that gets here without a subcommand.
-            (Place::Container(_), _) => return DispatchResult::ForConsole(SessionCommand::Command),
+            (Place::Container(_), _) => return DispatchResult::ForServer(SessionCommand::Command),
             // Fetch the keys in pages: the slot may be large.
             (Place::Sweep(Sweep::Keys), Some(slot)) => {
                 let all = SlotQuery::new(

@@ -27,7 +27,7 @@ pub(crate) enum DispatchResult {
     /// It must wait for earlier commands, and is parsed again later.
     Waits,
     /// It is about the connection, the node or the cluster.
-    ForConsole(SessionCommand),
+    ForServer(SessionCommand),
 }
 
 impl DispatchResult {

@@ -97,8 +97,8 @@ pub(crate) struct Session {
     pub(crate) opened: Moment,
     pub(crate) active: Moment,
     pub(crate) last_command: &'static str,
-    /// Size of the console command that is running; zero if none is.
-    pub(crate) console_command_bytes: usize,
+    /// Size of the server command that is running; zero if none is.
+    pub(crate) server_command_bytes: usize,
     /// The number of the running command, until it is counted or moved to its pending reply.
     pub(crate) running_command: Option<CommandNumber>,
     /// The result of the last immediate reply.
@@ -134,7 +134,7 @@ impl Session {
             opened: now,
             active: now,
             last_command: "",
-            console_command_bytes: 0,
+            server_command_bytes: 0,
             running_command: None,
             last_result: CallResult::Ok,
             stuck_since: None,

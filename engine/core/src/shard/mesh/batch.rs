@@ -24,8 +24,8 @@ pub struct MeshBatch {
     pub(crate) slots: Vec<(NodeId, SlotMessage)>,
     pub(crate) routes: Vec<Route>,
     /// Shard requests, each with an id that the sender chose and the reply repeats.
-    pub(crate) errands: Vec<(usize, ShardRequest)>,
-    pub(crate) errand_replies: Vec<(usize, Vec<u8>)>,
+    pub(crate) shard_requests: Vec<(usize, ShardRequest)>,
+    pub(crate) shard_replies: Vec<(usize, Vec<u8>)>,
 }
 
 /// Where a request body is stored.
@@ -43,8 +43,8 @@ impl MeshBatch {
             && self.answers.is_empty()
             && self.slots.is_empty()
             && self.routes.is_empty()
-            && self.errands.is_empty()
-            && self.errand_replies.is_empty()
+            && self.shard_requests.is_empty()
+            && self.shard_replies.is_empty()
     }
 
     /// Empties the batch for reuse; `None` if it holds too much memory to keep. Freeing memory that
@@ -56,7 +56,8 @@ impl MeshBatch {
         self.work.clear();
         let (answers, reply_bytes) = self.answers.clear();
         self.slots.clear();
-        (self.routes, self.errands, self.errand_replies) = (Vec::new(), Vec::new(), Vec::new());
+        (self.routes, self.shard_requests, self.shard_replies) =
+            (Vec::new(), Vec::new(), Vec::new());
         let items = self.work.capacity() + answers + self.slots.capacity();
         let bytes = self.arena.capacity() + reply_bytes;
         (items <= SPARE_ITEMS_MAX / batches && bytes <= SPARE_BYTES_MAX / batches).then_some(self)

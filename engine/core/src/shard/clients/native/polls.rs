@@ -31,7 +31,7 @@ impl Clients {
             } else {
                 env.mesh
                     .batch_for(shard)
-                    .errands
+                    .shard_requests
                     .push((request_id, ShardRequest::Poll(poll.clone())));
             }
         }

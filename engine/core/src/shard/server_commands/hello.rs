@@ -4,7 +4,7 @@ use piccolo_command::REDIS_VERSION;
 use piccolo_resp::{Args, Reply};
 
 use super::client::BAD_NAME;
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use crate::shard::clients::session::{ListenerKind, is_valid_name};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -14,7 +14,7 @@ const NO_AUTH_HELLO: &str = "NOAUTH HELLO must be called with the client already
      otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
      client and select the RESP protocol version at the same time";
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     pub(crate) fn hello(&mut self, args: &Args<'_>) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         let mut resp3 = session.resp3;

@@ -8,7 +8,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use super::info;
 use crate::shard::clients::budget::QUEUE_OUT_OF_MEMORY;
 use crate::shard::clients::moved::{CROSS_SLOT, routing_error};
@@ -24,7 +24,7 @@ use crate::shard::task::{
 /// The reply to EXEC after a command could not be queued.
 const FAILED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     pub(super) fn multi(&mut self) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         if session.transaction.is_some() {

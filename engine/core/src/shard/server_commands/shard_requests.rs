@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use piccolo_resp::Reply;
 
-use super::Console;
+use super::ServerCommands;
 use super::client_list::line_of;
 use crate::shard::clients::Clients;
 use crate::shard::clients::session::Session;
@@ -12,7 +12,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
 use crate::shard::slots::Slots;
 
-impl Console {
+impl ServerCommands {
     /// Executes a shard request and returns this shard's answer.
     pub(crate) fn run_shard_request(
         &mut self,
@@ -55,7 +55,7 @@ impl Console {
 fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
     let matching = clients.connections.iter().filter(|one| matches_filter(filter, &one.session));
     let killed: Vec<_> =
-        matching.map(|one| (one.id, one.session.console_command_bytes > 0)).collect();
+        matching.map(|one| (one.id, one.session.server_command_bytes > 0)).collect();
     for (connection_id, is_caller) in &killed {
         if *is_caller {
             // The caller first gets the replies to this command and to earlier ones.

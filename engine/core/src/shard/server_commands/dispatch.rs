@@ -1,10 +1,10 @@
-//! Dispatches a console command to its handler.
+//! Dispatches a server command to its handler.
 
 use piccolo_command::SessionCommand;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 
-use super::{Console, info};
+use super::{ServerCommands, info};
 use crate::shard::clients::Clients;
 use crate::shard::clients::select::selectable_database;
 use crate::shard::clients::session::ReplyMode;
@@ -14,16 +14,16 @@ use crate::shard::slots::Slots;
 use crate::shard::task::{ReplyFormat, WatchList};
 use crate::shard::transport::ConnectionId;
 
-/// One call of a console command: the calling client, and the parts of the shard that it borrows.
-pub(crate) struct ConsoleCall<'a> {
+/// One call of a server command: the calling client, and the parts of the shard that it borrows.
+pub(crate) struct ServerCall<'a> {
     pub(crate) connection_id: ConnectionId,
-    pub(crate) console: &'a mut Console,
+    pub(crate) server_commands: &'a mut ServerCommands,
     pub(crate) clients: &'a mut Clients,
     pub(crate) slots: &'a mut Slots,
     pub(crate) env: &'a mut ShardEnv,
 }
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     /// Answers a command. `bytes` is its size, which CLIENT LIST reports. Returns false if it must
     /// wait for earlier commands.
     pub(crate) fn answer(&mut self, which: SessionCommand, args: &Args<'_>, bytes: usize) -> bool {
@@ -37,10 +37,10 @@ impl ConsoleCall<'_> {
             }
             _ => {}
         }
-        session.console_command_bytes = bytes;
+        session.server_command_bytes = bytes;
         let done = self.run(which, args);
         if let Some(session) = self.clients.connections.session(self.connection_id) {
-            session.console_command_bytes = 0;
+            session.server_command_bytes = 0;
         }
         done
     }
@@ -111,17 +111,17 @@ impl ConsoleCall<'_> {
 
     /// Sends a request to every shard of this node. Returns false if it must wait.
     pub(super) fn broadcast(&mut self, request: &ShardRequest, format: ReplyFormat) -> bool {
-        let Self { connection_id, console, clients, slots, env } = self;
+        let Self { connection_id, server_commands, clients, slots, env } = self;
         let Some(request_ids) = clients.begin_broadcast(&mut env.context, *connection_id, format)
         else {
             return false;
         };
         for (shard, request_id) in (0..).zip(request_ids) {
             if shard == env.context.index {
-                let answer = console.run_shard_request(clients, slots, env, request);
+                let answer = server_commands.run_shard_request(clients, slots, env, request);
                 clients.on_shard_answer(request_id, &answer);
             } else {
-                env.mesh.batch_for(shard).errands.push((request_id, request.clone()));
+                env.mesh.batch_for(shard).shard_requests.push((request_id, request.clone()));
             }
         }
         true

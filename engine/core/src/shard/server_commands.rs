@@ -26,13 +26,13 @@ use topology::TopologyCache;
 
 /// A shard's state for these commands.
 #[derive(Debug, Default)]
-pub(crate) struct Console {
+pub(crate) struct ServerCommands {
     topology: TopologyCache,
     /// The values that INFO subtracts from the node's counters.
     baseline: StatsBaseline,
 }
 
-impl Console {
+impl ServerCommands {
     /// Invalidates the cached topology replies.
     pub(crate) fn members_changed(&mut self) {
         self.topology = TopologyCache::default();

@@ -7,12 +7,12 @@ use piccolo_schema::features::KEY_COUNTS;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::slot_set::SlotSet;
 
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KeyspaceInfo, Task};
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     /// Begins the reply to INFO. Returns false if it has to wait for earlier commands.
     pub(super) fn info_with_keyspace(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {

@@ -5,7 +5,7 @@ use piccolo_command::SessionCommand;
 use piccolo_resp::{Args, Reply, number};
 
 use super::cluster::DISABLED;
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use super::info::InfoInput;
 use super::{config, info, latency, persistence};
 use crate::shard::clients::select::selectable_database;
@@ -13,10 +13,10 @@ use crate::shard::clients::session::ListenerKind;
 /// Clients and health checks recognize the error code and retry.
 const LOADING: &str = "LOADING this node has not joined a cluster yet";
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     /// The text of INFO, up to the title of the keyspace section.
     pub(super) fn info_text(&self, args: &Args<'_>, listener_kind: ListenerKind) -> String {
-        let (context, baseline) = (&self.env.context, &self.console.baseline);
+        let (context, baseline) = (&self.env.context, &self.server_commands.baseline);
         let client = self.clients.connections.get(self.connection_id);
         let is_cache = client.is_none_or(|client| client.session.database.is_cache());
         info::info(&InfoInput { context, baseline, listener_kind, is_cache }, args)

@@ -4,7 +4,7 @@ use piccolo_command::glob;
 use piccolo_resp::{Args, Reply, number};
 use piccolo_store::Policy;
 
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use super::info;
 use super::packing::PACKING;
 use crate::shard::clients::session::ListenerKind;
@@ -68,7 +68,7 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
     all
 }
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     /// CONFIG SET, RESETSTAT and REWRITE. Returns false if it must wait for earlier commands.
     pub(crate) fn configure(&mut self, args: &Args<'_>) -> bool {
         let Some(listener_kind) = self

@@ -6,7 +6,7 @@ use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
 
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use super::info;
 use super::topology::Listing;
 use crate::shard::clients::moved::redis_address;
@@ -19,7 +19,7 @@ use crate::shard::task::{SlotQuery, SlotQueryKind, Task};
 pub(super) const DISABLED: &str = "ERR This instance has cluster support disabled";
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     /// Returns false if the command must wait for earlier commands.
     pub(crate) fn cluster(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
@@ -61,7 +61,7 @@ impl ConsoleCall<'_> {
         let (me, resp3) = (self.env.context.me, reply.resp3());
         let (members, routes) = (&*self.env.context.members, &self.slots.routes);
         let mut cached = |kind, encode: fn(&Members, &[LedRange], NodeId, &mut Reply<'_>)| {
-            self.console.topology.reply(kind, resp3, routes, || {
+            self.server_commands.topology.reply(kind, resp3, routes, || {
                 let mut bytes = Vec::new();
                 let ranges = led_ranges(members, routes);
                 encode(members, &ranges, me, &mut Reply::new(&mut bytes, resp3));

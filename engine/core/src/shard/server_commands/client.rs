@@ -6,7 +6,7 @@ use piccolo_resp::{Args, number};
 use piccolo_schema::time::Moment;
 
 use super::client_list::own_line;
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use crate::shard::clients::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::session::{ReplyMode, is_valid_name};
 use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
@@ -34,7 +34,7 @@ enum Own {
 pub(super) const BAD_NAME: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
         match parse(args, self.env.context.now.moment) {
             Ok(ClientCommand::Own(own)) => self.client_own(own),

@@ -3,11 +3,11 @@
 use piccolo_resp::{Args, number};
 
 use super::client::wrong_arguments;
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::task::ReplyFormat;
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     pub(super) fn slowlog(&mut self, args: &Args<'_>) -> bool {
         let (request, format) = match args.get(1).to_ascii_lowercase().as_slice() {
             b"len" => (ShardRequest::SlowlogLength, ReplyFormat::Count),

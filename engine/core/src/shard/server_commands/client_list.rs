@@ -32,7 +32,7 @@ fn write_line(session: &Session, buffers: &Buffers, now: Moment) -> String {
     let text = String::from_utf8_lossy;
     let transaction = session.transaction.as_ref();
     // The running command has been taken out of the inbox.
-    let (command_bytes, waiting) = (session.console_command_bytes, session.replies.ready_bytes());
+    let (command_bytes, waiting) = (session.server_command_bytes, session.replies.ready_bytes());
     let Buffers { unread: (unread, input_capacity), unsent: (unsent, output_capacity) } = *buffers;
     let queued = transaction.map_or(0, |queued| queued.bytes);
     let fixed = size_of::<Connection>() + size_of::<Session>();

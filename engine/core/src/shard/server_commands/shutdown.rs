@@ -2,14 +2,14 @@
 
 use piccolo_resp::Args;
 
-use super::dispatch::ConsoleCall;
+use super::dispatch::ServerCall;
 use crate::shard::context::control::Action;
 
 const SYNTAX: &str = "ERR syntax error";
 const NO_ABORT: &str = "ERR SHUTDOWN ABORT is not supported: a shutdown cannot be canceled";
 const NO_SAVE: &str = "ERR SHUTDOWN SAVE is not supported without --data-dir: use SHUTDOWN NOSAVE";
 
-impl ConsoleCall<'_> {
+impl ServerCall<'_> {
     pub(super) fn shutdown(&mut self, args: &Args<'_>) {
         match check_options(args, self.env.context.settings.disk.is_some()) {
             Ok(()) => {
