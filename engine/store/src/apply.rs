@@ -34,6 +34,10 @@ pub fn apply(
 
 /// Applies one record. Its value is shared, not copied, if `lender` has its buffer. Returns the old
 /// table if the record clears it.
+///
+/// # Errors
+///
+/// The record does not fit the entry that it changes.
 #[inline]
 pub fn apply_record(
     tables: &mut Tables,

@@ -22,8 +22,7 @@ mod tests;
 mod view;
 
 pub use editor::Editor;
-pub use element::Element;
-pub use element::PackedElements;
+pub use element::{Element, PackedElements};
 pub(crate) use inverse::Inverse;
 pub use kind::{CollectionError, Kind};
 pub(super) use large::LargeCollection;

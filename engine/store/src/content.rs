@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use piccolo_schema::ids::Version;
-use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
-use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_schema::limits::{LONG_VALUE_BYTES_MIN, VALUE_BYTES_MAX};
 use piccolo_schema::long_value::{LongValue, StoredValue};
 use piccolo_schema::time::UnixMillis;
 

@@ -8,7 +8,9 @@ use piccolo_schema::database::Database;
 /// A number of entries, and the size of those entries and their tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Size {
+    /// Includes expired entries that are not deleted yet.
     pub entries: usize,
+    /// The bytes requested from the allocator.
     pub bytes: usize,
 }
 

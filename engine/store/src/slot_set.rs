@@ -21,20 +21,24 @@ impl Default for SlotSet {
 }
 
 impl SlotSet {
+    /// The number of slots in the set.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Whether the set has no slot.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
+    /// Whether the set has this slot.
     #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.words[slot.index() / WORD_BITS] & bit(slot) != 0
     }
 
+    /// Adds a slot, unless it is in the set.
     #[inline]
     pub fn insert(&mut self, slot: Slot) {
         let index = slot.index() / WORD_BITS;
@@ -44,6 +48,7 @@ impl SlotSet {
         *word |= bit(slot);
     }
 
+    /// Removes a slot, if it is in the set.
     #[inline]
     pub fn remove(&mut self, slot: Slot) {
         let word = &mut self.words[slot.index() / WORD_BITS];
@@ -99,6 +104,7 @@ impl SlotSet {
         slots
     }
 
+    /// Removes all slots.
     pub fn clear(&mut self) {
         self.words.fill(0);
         self.len = 0;

@@ -1,9 +1,7 @@
 //! The hash table that holds a slot's entries of one database.
 
-mod collections;
 mod expiry;
-mod strings;
-mod uses;
+mod values;
 mod walk;
 
 use std::fmt;
@@ -268,6 +266,18 @@ impl SlotTable {
         self.expiring += usize::from(content.expires.is_some());
         self.entry_bytes += self.parts.change(hash, |part| part.put(vacant, hash, key, content));
     }
+
+    /// Counts one more use of the entry under `key`, if there is one.
+    pub fn count_use(&mut self, hash: u64, key: &[u8]) {
+        if let Ok(handle) = self.parts.part_mut(hash).find(hash, key) {
+            handle.count_use();
+        }
+    }
+
+    /// The use count of the entry under `key`, at most 3. The clock hand decrements it.
+    pub fn use_count(&self, hash: u64, key: &[u8]) -> Option<u8> {
+        self.parts.part(hash).use_count(hash, key)
+    }
 }
 
 impl Parts {
@@ -284,6 +294,15 @@ impl Parts {
         match self {
             Self::One(part) => change(part),
             Self::Many(directory) => directory.change(hash, change),
+        }
+    }
+
+    /// For changes that leave buckets and number of entries as they are.
+    #[inline]
+    fn part_mut(&mut self, hash: u64) -> &mut Part {
+        match self {
+            Self::One(part) => part,
+            Self::Many(directory) => directory.part_mut(hash),
         }
     }
 

@@ -21,6 +21,7 @@ pub struct Tables {
     unselected: Option<Box<Vec<(Database, SlotTable)>>>,
     database: Database,
     had_collections: bool,
+    /// The table of the selected database.
     pub selected: SlotTable,
     /// Not replicated, and not counted as memory of entries.
     pub watches: Option<Box<Watches>>,

@@ -27,6 +27,7 @@ pub struct Tally {
     leads: SlotSet,
     /// Counts every change of a table: equal counts mean equal tables.
     changes: u64,
+    /// The sizes by database.
     pub databases: DatabaseSizes,
 }
 

@@ -28,3 +28,32 @@ impl Handle {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::Version;
+
+    use super::*;
+    use crate::content::{Content, Meta, Value};
+
+    fn content(value: &[u8]) -> Content<'_> {
+        let (version, meta) = (Version::ZERO, Meta::Set(b""));
+        Content { expires: None, version, meta, value: Value::Copy(value) }
+    }
+
+    #[test]
+    fn uses_are_counted_to_three_in_entries_of_any_width_and_change_nothing_else() {
+        for value in [9, 900, 300_000].map(|bytes| vec![b'v'; bytes]) {
+            let mut handle = Handle::new(5, 0xba98, b"key", content(&value));
+            let counted = [(); 5].map(|()| {
+                handle.count_use();
+                handle.use_count()
+            });
+            assert_eq!((counted, handle.hash_bits()), ([1, 2, 3, 3, 3], 0xba9b));
+            assert_eq!(handle.replacement(content(b"")).use_count(), 3);
+            handle.set_use_count(0);
+            assert_eq!((handle.hash_bits(), handle.key()), (0xba98, &b"key"[..]));
+            assert_eq!(handle.entry().value, value);
+        }
+    }
+}

@@ -26,6 +26,7 @@ pub struct Editor<'a> {
 }
 
 impl<'a> Editor<'a> {
+    /// An editor that appends its operations to `operations`, if they are replicated or logged.
     pub fn new(
         collection: &'a mut OwnedCollection,
         hasher: &'a KeyHasher,

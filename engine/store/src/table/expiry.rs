@@ -123,4 +123,17 @@ impl SlotTable {
             sweep.first_expiry = sweep.first_expiry.min(at);
         }
     }
+
+    /// Resets [`Self::first_expiry`], once it is known that no entry has a TTL.
+    pub(crate) fn clear_first_expiry(&mut self) {
+        let mut at = Some(0);
+        while let Some(hash) = at {
+            let (first, next_part) = self.parts.bounds(hash);
+            self.parts.change(first, |part| part.set_first_expiry(u64::MAX));
+            at = next_part;
+        }
+        if let Parts::Many(directory) = &mut self.parts {
+            directory.recompute_first_expiry();
+        }
+    }
 }

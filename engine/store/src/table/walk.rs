@@ -1,4 +1,4 @@
-//! Iteration over a table in hash order, for SCAN and snapshots.
+//! Iteration over a table in hash order, for SCAN, snapshots, eviction and defragmentation.
 
 use super::SlotTable;
 use crate::raw::Handle;
@@ -81,6 +81,34 @@ impl SlotTable {
                 }
             }
             at = self.parts.bounds(at).1?;
+        }
+    }
+
+    /// Visits the entries in hash order, starting at hash `from`, until the callback returns false.
+    /// A few more entries may be visited after that. Returns the hash to resume from; `None` at the
+    /// end. `group` is a scratch buffer.
+    pub(crate) fn scan_mut(
+        &mut self,
+        from: u64,
+        group: &mut Vec<usize>,
+        mut visit: impl FnMut(&mut Handle) -> bool,
+    ) -> Option<u64> {
+        let mut at = from;
+        loop {
+            let (first, next_part) = self.parts.bounds(at);
+            let part = self.parts.part_mut(at);
+            let mut position = part.position(at);
+            while let Some(next) = part.collect_run(position, group) {
+                position = next;
+                let mut keep_going = true;
+                for index in &*group {
+                    keep_going &= part.handle_mut(*index).is_none_or(&mut visit);
+                }
+                if !keep_going {
+                    return part.first_hash(position).map(|hash| first | hash).or(next_part);
+                }
+            }
+            at = next_part?;
         }
     }
 }
