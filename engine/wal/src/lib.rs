@@ -23,7 +23,6 @@ mod policy;
 pub mod position;
 pub(crate) mod reader;
 pub mod replay;
-mod roster;
 mod segment;
 pub mod simulated;
 mod space;

@@ -7,13 +7,13 @@
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 
-use piccolo_gossip::Roster;
+use piccolo_gossip::{Roster, RosterEntry, RosterStatus, check_name};
 use piccolo_schema::ids::{ClusterId, NodeId};
 
 use super::bytes::{FieldReader, checksum, write_length_prefixed};
 use super::directory::{Directory, is_unreadable};
 use super::error::{DiskError, FORMAT};
-use super::{roster, segment};
+use super::segment;
 
 const MAGIC: &[u8] = b"PICONODE";
 pub(super) const COPIES: [&str; 2] = ["node", "node.copy"];
@@ -94,7 +94,7 @@ impl NodeFile {
         let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
         let (rewrite, durable_block) = (fields.u64()?, fields.u64()?);
         let name = fields.text()?.to_owned();
-        let roster = Roster { cluster, members: roster::read(fields)? };
+        let roster = Roster { cluster, members: read_members(fields)? };
         Some(Self {
             format,
             roster,
@@ -132,7 +132,7 @@ impl NodeFile {
         let numbers = [start, end, self.rewrite, self.durable_block].map(u64::to_le_bytes);
         let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_length_prefixed(self.name.as_bytes(), &mut content);
-        roster::write(&self.roster.members, &mut content);
+        write_members(&self.roster.members, &mut content);
         let mut bytes = framed(self.format, &content);
         if let Some(process) = self.process {
             bytes.extend(process.0.to_le_bytes());
@@ -177,4 +177,32 @@ fn content(bytes: &[u8]) -> Option<(u16, FieldReader<'_>, Option<NodeId>)> {
         let process = fields.u128().filter(|_| is_checked(&mut fields));
         (format, FieldReader(content), process.map(NodeId))
     })
+}
+
+fn write_members(members: &[RosterEntry], to: &mut Vec<u8>) {
+    for RosterEntry { name, id, generation, peer, features, fate } in members {
+        to.extend(id.0.to_le_bytes());
+        to.extend(generation.to_le_bytes());
+        to.extend(features.to_le_bytes());
+        to.push(*fate as u8);
+        write_length_prefixed(name.as_bytes(), to);
+        write_length_prefixed(peer.to_string().as_bytes(), to);
+    }
+}
+
+/// Decodes all of `fields` as a list of members; `None` if it is malformed.
+fn read_members(mut fields: FieldReader<'_>) -> Option<Vec<RosterEntry>> {
+    let mut members = Vec::new();
+    while !fields.0.is_empty() {
+        members.push(RosterEntry {
+            id: NodeId(fields.u128()?),
+            generation: fields.u64()?,
+            features: fields.u64()?,
+            fate: *[RosterStatus::Expected, RosterStatus::Left, RosterStatus::Removed]
+                .get(usize::from(fields.u8()?))?,
+            name: fields.text().filter(|name| check_name(name).is_ok())?.to_owned(),
+            peer: fields.text()?.parse().ok()?,
+        });
+    }
+    Some(members)
 }

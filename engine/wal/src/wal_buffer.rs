@@ -4,7 +4,6 @@
 mod backoff;
 mod checkpoints;
 mod incremental;
-mod renames;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
