@@ -1,10 +1,72 @@
-//! Under the `always` policy: changes that must not be acknowledged until they are durable.
+//! What a shard has written to the WAL that no fsync has made durable yet.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::time::Now;
 
-/// The changes of a shard that are not yet durable.
+/// The sealed blocks that are not yet durable. Their size and age decide about backpressure.
+#[derive(Debug)]
+pub(crate) struct UnsyncedBlocks {
+    /// Oldest first.
+    blocks: VecDeque<UnsyncedBlock>,
+    bytes: usize,
+    bytes_max: usize,
+    /// Size of the largest block.
+    longest_bytes: usize,
+}
+
+#[derive(Debug)]
+struct UnsyncedBlock {
+    block_seq: u64,
+    bytes: usize,
+    sealed: Now,
+}
+
+impl UnsyncedBlocks {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { blocks: VecDeque::new(), bytes: 0, bytes_max, longest_bytes: 0 }
+    }
+
+    pub(crate) fn push(&mut self, block_seq: u64, bytes: usize, sealed: Now) {
+        self.blocks.push_back(UnsyncedBlock { block_seq, bytes, sealed });
+        self.bytes += bytes;
+        self.longest_bytes = self.longest_bytes.max(bytes);
+    }
+
+    /// Removes the blocks up to this sequence number. Returns whether there were any.
+    pub(crate) fn remove_through(&mut self, block_seq: u64) -> bool {
+        let before = self.blocks.len();
+        while let Some(block) = self.blocks.pop_front_if(|block| block.block_seq <= block_seq) {
+            self.bytes -= block.bytes;
+        }
+        self.longest_bytes = self.blocks.iter().map(|block| block.bytes).max().unwrap_or(0);
+        self.blocks.len() < before
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    #[inline]
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Bytes above the limit, without the largest block: one large block does not indicate a slow
+    /// disk.
+    pub(crate) fn excess_bytes(&self) -> usize {
+        self.bytes.saturating_sub(self.bytes_max).saturating_sub(self.longest_bytes)
+    }
+
+    /// When the oldest block was sealed.
+    pub(crate) fn oldest(&self) -> Option<Now> {
+        self.blocks.front().map(|block| block.sealed)
+    }
+}
+
+/// Under the `always` policy: the changes that must not be acknowledged until they are durable.
 #[derive(Debug, Default)]
 pub struct UnsyncedChanges {
     /// Each with its block sequence number, oldest first.

@@ -18,7 +18,7 @@ use super::message::{Block, DiskFault, DiskStatus};
 use super::policy::SyncPolicy;
 use super::position::{SlotPosition, SlotSource};
 use super::segment::BLOCK_HEADER_BYTES;
-use super::unsynced::UnsyncedChanges;
+use super::unsynced::{UnsyncedBlocks, UnsyncedChanges};
 use backoff::Backoff;
 use checkpoints::Rewrite;
 use incremental::IncrementalCheckpoint;
@@ -45,12 +45,7 @@ pub struct WalBuffer {
     /// When the open block must be sealed. Set at the end of the first turn that adds to it.
     due: Option<Moment>,
     sealed: VecDeque<Block>,
-    /// Blocks that are sealed but not yet durable, oldest first.
-    unsynced: VecDeque<UnsyncedBlock>,
-    unsynced_bytes: usize,
-    unsynced_bytes_max: usize,
-    /// Size of the largest unsynced block.
-    longest_bytes: usize,
+    unsynced: UnsyncedBlocks,
     /// Since when writes have been waiting without any progress by the disk.
     stalled_since: Option<Moment>,
     status: DiskStatus,
@@ -58,8 +53,9 @@ pub struct WalBuffer {
     pub unsynced_changes: UnsyncedChanges,
     /// *Unlogged* slots: their changes are not written to the WAL, because the disk fell behind
     /// their leader or a large snapshot arrived. The WAL keeps their older state until a new
-    /// checkpoint completes. The next field is the time since which there have been such slots.
+    /// checkpoint completes.
     unlogged: SlotSet,
+    /// Since when there have been unlogged slots.
     unlogged_since: UnixMillis,
     /// The unlogged slots that are too large to checkpoint in one turn.
     incremental_checkpoints: BTreeMap<Slot, IncrementalCheckpoint>,
@@ -69,13 +65,6 @@ pub struct WalBuffer {
     /// Scratch buffer for the records of one chunk.
     chunk: Vec<u8>,
     now: Now,
-}
-
-#[derive(Debug)]
-struct UnsyncedBlock {
-    block_seq: u64,
-    bytes: usize,
-    sealed: Now,
 }
 
 impl WalBuffer {
@@ -92,10 +81,7 @@ impl WalBuffer {
             open_block: Block::new(shard, 1, 0),
             due: None,
             sealed: VecDeque::new(),
-            unsynced: VecDeque::new(),
-            unsynced_bytes: 0,
-            unsynced_bytes_max,
-            longest_bytes: 0,
+            unsynced: UnsyncedBlocks::new(unsynced_bytes_max),
             stalled_since: None,
             status: DiskStatus::default(),
             rewrite: None,
@@ -244,9 +230,7 @@ impl WalBuffer {
         let block = std::mem::replace(&mut self.open_block, next);
         let (item_bytes, wall) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
         self.sealed.push_back(Block { item_bytes, wall, ..block });
-        self.unsynced.push_back(UnsyncedBlock { block_seq, bytes, sealed: self.now });
-        self.unsynced_bytes += bytes;
-        self.longest_bytes = self.longest_bytes.max(bytes);
+        self.unsynced.push(block_seq, bytes, self.now);
         self.due = None;
     }
 
@@ -258,12 +242,9 @@ impl WalBuffer {
 
     /// Handles a status from the writer. Returns the sequence number of the last durable block.
     pub fn handle_status(&mut self, status: DiskStatus) -> u64 {
-        while let Some(block) = self.unsynced.pop_front_if(|block| block.block_seq <= status.synced)
-        {
-            self.unsynced_bytes -= block.bytes;
+        if self.unsynced.remove_through(status.synced) {
             self.stalled_since = None;
         }
-        self.longest_bytes = self.unsynced.iter().map(|block| block.bytes).max().unwrap_or(0);
         if status.rewrites != self.status.rewrites {
             self.rewrite = Some(Rewrite::default());
         }
@@ -281,21 +262,20 @@ impl WalBuffer {
         is_behind && matches!(self.fault(), None | Some(DiskFault::Full))
     }
 
+    /// Bytes in sealed blocks that are not yet durable.
     pub fn unsynced_bytes(&self) -> usize {
-        self.unsynced_bytes
+        self.unsynced.bytes()
     }
 
     /// Whether the unsynced bytes exceed their limit.
     #[inline]
     pub fn is_over_limit(&self) -> bool {
-        self.unsynced_bytes > self.unsynced_bytes_max
+        self.unsynced.bytes() > self.unsynced.bytes_max()
     }
 
-    /// Whether another change is still logged for a followed slot of this size. A single large
-    /// block does not indicate a slow disk, so the largest block is not counted.
+    /// Whether another change is still logged for a followed slot of this size.
     pub fn has_capacity_for(&self, slot_bytes: usize) -> bool {
-        let excess = self.unsynced_bytes.saturating_sub(self.unsynced_bytes_max);
-        excess <= self.longest_bytes + slot_bytes / FOLLOWER_SLACK_DIVISOR
+        self.unsynced.excess_bytes() <= slot_bytes / FOLLOWER_SLACK_DIVISOR
     }
 
     /// Whether the disk keeps up and has no fault.
@@ -328,9 +308,7 @@ impl WalBuffer {
 
     /// Age of the oldest block that is not yet durable.
     pub fn lag(&self) -> Duration {
-        self.unsynced
-            .front()
-            .map_or(Duration::ZERO, |block| self.now.moment.since(block.sealed.moment))
+        self.unsynced.oldest().map_or(Duration::ZERO, |sealed| self.now.moment.since(sealed.moment))
     }
 
     /// The wall-clock time up to which all changes are durable.
@@ -338,7 +316,7 @@ impl WalBuffer {
         if self.has_unlogged_slots() {
             return self.unlogged_since;
         }
-        self.unsynced.front().map_or(self.now, |block| block.sealed).wall
+        self.unsynced.oldest().unwrap_or(self.now).wall
     }
 
     /// When the buffer needs the next turn.

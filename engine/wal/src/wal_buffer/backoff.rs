@@ -47,7 +47,7 @@ mod tests {
         let pauses = [0, 0, 0, 0, 0, 0, 0, 59, 60].map(|quiet_seconds| {
             let needed = now + Duration::from_secs(quiet_seconds);
             now = backoff.next(needed);
-            assert_eq!(backoff.next(needed), now, "slots that lapse together share a pause");
+            assert_eq!(backoff.next(needed), now, "slots that fall behind together share a pause");
             backoff.note_checkpoint(now);
             now.since(needed).as_secs()
         });

@@ -158,7 +158,7 @@ impl WalBuffer {
     }
 
     pub(super) fn has_spare_capacity(&self) -> bool {
-        self.unsynced_bytes < self.unsynced_bytes_max / 2
+        self.unsynced.bytes() < self.unsynced.bytes_max() / 2
     }
 
     /// Writes checkpoints of the next unlogged slots.

@@ -69,7 +69,7 @@ impl IncrementalCheckpoint {
 
 impl WalBuffer {
     pub(super) fn is_large(&self, slot_bytes: usize) -> bool {
-        slot_bytes > self.unsynced_bytes_max / LARGE_SLOT_DIVISOR
+        slot_bytes > self.unsynced.bytes_max() / LARGE_SLOT_DIVISOR
     }
 
     /// Call before a snapshot of this size replaces a slot's entries. A large slot is checkpointed
