@@ -17,6 +17,7 @@ const COPY_BYTES: u64 = 1 << 20;
 /// A verified WAL, held open to be copied.
 #[derive(Debug)]
 pub struct Backup {
+    /// The source's `node` file.
     pub node: NodeFile,
     reader: Reader,
     /// For each segment that will be copied: the offset at which its verified blocks end.
@@ -27,6 +28,10 @@ pub struct Backup {
 
 impl Backup {
     /// Opens a WAL and verifies the checksum of every block.
+    ///
+    /// # Errors
+    ///
+    /// The directory has no WAL, or cannot be read. Damage in a block is no error: see `damage`.
     pub fn verify(source: &mut impl Directory) -> Result<Self, DiskError> {
         let (node, mut reader) = loop {
             let node = NodeFile::read(source)?.ok_or(DiskError::Unused)?;
@@ -56,8 +61,11 @@ impl Backup {
         Ok(Self { node, reader, ends, damage })
     }
 
-    /// Copies all verified blocks and fsyncs them. Returns the number of bytes copied. An error
-    /// that [is damage](DiskError::is_damage) comes from the source.
+    /// Copies all verified blocks and fsyncs them. Returns the number of bytes copied.
+    ///
+    /// # Errors
+    ///
+    /// An error that [is damage](DiskError::is_damage) comes from the source.
     pub fn copy(
         &mut self,
         source: &mut impl Directory,

@@ -19,7 +19,9 @@ pub struct InactiveReplicas {
 /// The entries and position of one inactive replica.
 #[derive(Debug)]
 pub struct InactiveReplica {
+    /// The era and last version that the entries reflect.
     pub position: SlotPosition,
+    /// The slot's entries.
     pub table: Tables,
 }
 
@@ -31,14 +33,18 @@ impl InactiveReplicas {
         debug_assert!(before.is_none(), "{slot:?} already has an inactive replica");
     }
 
+    /// The inactive replica of a slot, if there is one.
     pub fn get(&self, slot: Slot) -> Option<&InactiveReplica> {
         self.replicas.get(&slot)
     }
 
+    /// Removes and returns the inactive replica of a slot.
     pub fn take(&mut self, slot: Slot) -> Option<InactiveReplica> {
         self.replicas.remove(&slot).inspect(|replica| self.bytes -= replica.table.bytes())
     }
 
+    /// The number of slots with an inactive replica.
+    #[expect(clippy::len_without_is_empty, reason = "the number is only reported")]
     pub fn len(&self) -> usize {
         self.replicas.len()
     }

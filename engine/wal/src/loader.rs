@@ -17,7 +17,9 @@ use super::writer::{SegmentChain, Writer};
 #[derive(Debug)]
 pub struct WalLoader<D> {
     directory: D,
+    /// The directory's `node` file.
     pub node: NodeFile,
+    /// Reads the blocks that are not replayed yet.
     pub reader: Reader,
     /// The target size of new segments, which is also the node's limit on unsynced bytes.
     pub segment_bytes: u64,

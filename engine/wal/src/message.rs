@@ -61,6 +61,7 @@ pub struct DiskStatus {
     pub synced: u64,
     /// The number of rewrites started so far. For each, the shard must checkpoint all its slots.
     pub rewrites: u64,
+    /// Why writes are refused, if they are.
     pub fault: Option<DiskFault>,
 }
 
@@ -74,11 +75,13 @@ impl DiskStatus {
 /// A disk fault for which writes are refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskFault {
+    /// The disk has made no progress for seconds.
     Stalled,
     /// The remaining space is reserved for a rewrite.
     Full,
     /// No space is left.
     Exhausted,
+    /// A write or an fsync returned an error.
     Failed,
 }
 

@@ -7,6 +7,7 @@ use piccolo_store::Tables;
 /// committed change of the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct SlotPosition {
+    /// The era in which the last version was written.
     pub era: Era,
     /// The version of the last change.
     pub last: Version,
@@ -22,8 +23,11 @@ impl SlotPosition {
 /// The current position and entries of a slot.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotState<'a> {
+    /// The slot's number.
     pub slot: Slot,
+    /// The era and last version that the entries reflect.
     pub position: SlotPosition,
+    /// The slot's entries.
     pub table: &'a Tables,
 }
 

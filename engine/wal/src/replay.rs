@@ -27,10 +27,12 @@ pub struct Replay {
 pub struct ReplayedSlot {
     /// The slot's entries, once a checkpoint has completed: changes alone do not determine them.
     pub table: Option<Tables>,
+    /// The era and last version that the entries reflect.
     pub position: SlotPosition,
     checkpoint: Option<Box<Checkpoint>>,
-    /// Whether a checkpoint has started, and has completed, in a rewrite that must be resumed.
+    /// Whether a checkpoint has started in a rewrite that must be resumed.
     began_in_rewrite: bool,
+    /// Whether a checkpoint has completed in that rewrite.
     pub is_rewritten: bool,
 }
 
@@ -54,6 +56,10 @@ impl Replay {
     }
 
     /// Applies the next WAL items, regardless of which shard wrote them.
+    ///
+    /// # Errors
+    ///
+    /// An item holds a malformed record.
     pub fn apply_batch(&mut self, batch: &ReplayBatch) -> Result<(), NotARecord> {
         let (mut rest, mut next) = (FieldReader(&batch.items), Vec::with_capacity(PREFETCH_ITEMS));
         while !rest.0.is_empty() {

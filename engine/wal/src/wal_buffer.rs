@@ -39,7 +39,9 @@ const FOLLOWER_SLACK_DIVISOR: usize = 8;
 /// One shard's buffer of WAL blocks, and its view of how far they are durable.
 #[derive(Debug)]
 pub struct WalBuffer {
+    /// When blocks are fsynced.
     pub policy: SyncPolicy,
+    /// Orders the keys of a checkpoint.
     pub hasher: KeyHasher,
     open_block: Block,
     /// When the open block must be sealed. Set at the end of the first turn that adds to it.
@@ -50,6 +52,7 @@ pub struct WalBuffer {
     stalled_since: Option<Moment>,
     status: DiskStatus,
     rewrite: Option<Rewrite>,
+    /// The changes whose replies wait for an fsync.
     pub unsynced_changes: UnsyncedChanges,
     /// *Unlogged* slots: their changes are not written to the WAL, because the disk fell behind
     /// their leader or a large snapshot arrived. The WAL keeps their older state until a new
@@ -143,11 +146,13 @@ impl WalBuffer {
         self.unlogged.insert(slot);
     }
 
+    /// Whether the slot's changes are skipped until its next checkpoint.
     #[inline]
     pub fn is_unlogged(&self, slot: Slot) -> bool {
         self.has_unlogged_slots() && self.unlogged.contains(slot)
     }
 
+    /// Whether the changes of any slot are skipped.
     #[inline]
     pub fn has_unlogged_slots(&self) -> bool {
         !self.unlogged.is_empty()

@@ -53,6 +53,7 @@ pub struct Writer<D> {
     /// When to retry after a disk failure.
     retry_due: Option<Moment>,
     failure: Option<DiskFault>,
+    /// What the metrics and INFO report.
     pub stats: WalStats,
 }
 
@@ -152,15 +153,18 @@ impl<D: Directory> Writer<D> {
         }
     }
 
+    /// Why writes are refused, if they are.
     pub fn fault(&self) -> Option<DiskFault> {
         let lack = self.stats.lacks_segments.then_some(DiskFault::Failed);
         self.failure.or(lack).or(self.stats.is_full.then_some(DiskFault::Full))
     }
 
+    /// The directory that holds the WAL.
     pub fn directory(&self) -> &D {
         &self.chain.directory
     }
 
+    /// Whether a WAL rewrite is in progress.
     pub fn is_rewriting(&self) -> bool {
         self.rewrite.is_some()
     }

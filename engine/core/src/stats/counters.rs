@@ -182,9 +182,13 @@ pub struct SharedCounters {
     pub(crate) eviction_rounds: Gauge,
     /// 1 if eviction has found nothing to evict.
     pub(crate) eviction_exhausted: Gauge,
+    /// The shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
+    /// The latest slow turns.
     pub slowlog: SharedSlowlog,
+    /// The node's WAL writer.
     pub wal_writer: WalWriterGauges,
+    /// The shard's WAL buffer.
     pub wal: WalBufferGauges,
     /// Slots of `slots_short` that are known to lack a complete replica.
     pub slots_under_replicated: Gauge,

@@ -78,6 +78,7 @@ impl SharedDurations {
         self.microseconds.get()
     }
 
+    /// Copies a shard's histogram for other threads.
     pub fn publish(&self, durations: &Durations) {
         for (gauge, count) in self.counts.iter().zip(durations.counts) {
             gauge.set(count);

@@ -12,6 +12,7 @@ impl Gauge {
         self.0.load(Relaxed)
     }
 
+    /// Publishes a value.
     pub fn set(&self, value: u64) {
         // No atomic read-modify-write is needed: only the thread that runs the shard writes.
         if self.0.load(Relaxed) != value {

@@ -12,6 +12,7 @@ pub const SHOWN_MAX: usize = 32;
 pub struct SlowEntry {
     /// The id in `SLOWLOG GET`.
     pub(crate) id: u64,
+    /// The wall-clock time of the turn.
     pub unix_millis: u64,
     pub(crate) micros: u64,
     /// Name of the turn's last command.
@@ -30,6 +31,7 @@ impl SharedSlowlog {
         self.0.try_lock().map(|mut shown| *shown = entries.take(SHOWN_MAX).collect()).is_ok()
     }
 
+    /// A copy of the published entries.
     pub fn entries(&self) -> Vec<SlowEntry> {
         self.0.lock().map(|shown| shown.clone()).unwrap_or_default()
     }

@@ -118,6 +118,7 @@ impl WalBuffer {
         }
     }
 
+    /// Whether an incremental checkpoint of the slot is planned or in progress.
     pub fn has_incremental_checkpoint(&self, slot: Slot) -> bool {
         self.incremental_checkpoints.contains_key(&slot)
     }
