@@ -23,7 +23,6 @@ mod limits;
 mod listener;
 pub mod metrics;
 mod page;
-mod query;
 pub mod recovery;
 pub mod reply;
 pub mod requests;

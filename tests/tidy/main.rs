@@ -26,6 +26,7 @@ const GENERATED_PAGES: &[&str] = &["docs/guide/commands.md"];
 const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("schema", ""),
     ("program", ""),
+    ("http", ""),
     ("ring", "schema"),
     ("gossip", "schema"),
     ("client", "schema"),
@@ -37,8 +38,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("wal", "schema ring gossip store"),
     ("command", "schema ring text resp script store"),
     ("core", "schema ring gossip text resp store wal command"),
-    ("engine", "schema program ring gossip text resp rdb script store wal command core"),
-    ("cerializer", "schema program client resp"),
+    ("engine", "schema program http ring gossip text resp rdb script store wal command core"),
+    ("cerializer", "schema program http client resp"),
     ("loadgen", "schema program client resp"),
 ];
 
@@ -72,6 +73,7 @@ const PURE: &[&str] = &[
     "ring",
     "gossip",
     "script",
+    "http",
     "engine/text",
     "engine/resp",
     "engine/rdb",

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use piccolo_http::problem::status_of;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -78,12 +79,12 @@ impl TrackedSocket {
 
 /// The problem for the status line of `hyper_response`.
 fn parse_problem(hyper_response: &[u8]) -> Problem {
-    match hyper_response.get(9..12) {
-        Some(b"414") => {
+    match status_of(hyper_response).as_u16() {
+        414 => {
             let detail = format!("the path and query exceed {PATH_BYTES_MAX} bytes");
             Problem::new(Kind::PathTooLong, detail)
         }
-        Some(b"431") => {
+        431 => {
             let detail = format!(
                 "the request headers exceed {HEAD_BYTES_MAX} bytes or {HEADERS_MAX} fields"
             );

@@ -1,33 +1,22 @@
 //! The token of `Authorization: Bearer` (RFC 6750, 2.1).
 
 use hyper::header::{AUTHORIZATION, HeaderMap};
-
-use super::percent;
+use piccolo_http::{bearer, percent, query};
 
 pub use crate::deprecated::http_bearer::*;
 
-/// Whether `headers` carry `token`. The comparison takes constant time.
+/// Whether `headers` have exactly one `Authorization`, which carries `token`.
 pub fn carries(headers: &HeaderMap, token: &str) -> bool {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
     let (Some(line), None) = (lines.next(), lines.next()) else { return false };
-    let given = line.as_bytes().split_at_checked(7);
-    given.is_some_and(|(scheme, given)| {
-        scheme.eq_ignore_ascii_case(b"bearer ")
-            && constant_time_eq(given.trim_ascii(), token.as_bytes())
-    })
+    bearer::carries(line.as_bytes(), token)
 }
 
 /// Whether the first `token=` of `query` is `token`.
 pub fn is_in_query(query: Option<&str>, token: &str) -> bool {
-    let given = query.unwrap_or_default().split('&').find_map(|part| part.strip_prefix("token="));
+    let given = query::values(query, "token").next();
     let given = given.and_then(|given| percent::decode(given.as_bytes()).ok());
-    given.is_some_and(|given| constant_time_eq(&given, token.as_bytes()))
-}
-
-/// Constant-time comparison. The length is not secret.
-fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
-    let differing = one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b));
-    std::hint::black_box(differing) == 0 && one.len() == other.len()
+    given.is_some_and(|given| bearer::is_token(&given, token))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Validates the head of every request: rejects headers that change the request's meaning and would
 //! otherwise be ignored.
 
-use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, HOST, TRANSFER_ENCODING};
-use hyper::{Method, Request, Version};
+use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, TRANSFER_ENCODING};
+use hyper::{Method, Request};
 
 use super::host;
 use super::problem::{Kind, Problem};
@@ -23,14 +23,7 @@ pub const PATH_BYTES_MAX: usize = 65_534;
 /// A header is unsupported, or the headers contradict each other.
 pub fn check<B>(request: &Request<B>) -> Result<(), Problem> {
     let headers = request.headers();
-    let mut hosts = headers.get_all(HOST).iter();
-    // RFC 9112, 3.2.
-    let host_fits = match (hosts.next(), hosts.next()) {
-        (None, _) => request.version() < Version::HTTP_11,
-        (Some(host), None) => host::is_well_formed(host.as_bytes()),
-        (Some(_), Some(_)) => false,
-    };
-    if !host_fits {
+    if !host::has_one(request, |host| host::is_well_formed(host.as_bytes())) {
         return Err(Problem::new(Kind::BadRequest, "send one Host header, with HOST or HOST:PORT"));
     }
     // Only the last coding is decoded: the others would be stored with the value (RFC 9112, 6.1).
@@ -59,6 +52,8 @@ pub fn check<B>(request: &Request<B>) -> Result<(), Problem> {
 
 #[cfg(test)]
 mod tests {
+    use hyper::Version;
+
     use super::*;
 
     fn status(method: &str, version: Version, headers: &[(&str, &str)]) -> u16 {

@@ -4,14 +4,13 @@ mod kind;
 
 use hyper::StatusCode;
 use hyper::header::{ALLOW, CONTENT_RANGE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use piccolo_http::problem::{MEDIA_TYPE, closing_response};
 use serde::Serialize;
 
 pub use self::kind::Kind;
 use super::envelope::{append, json};
 use super::reply::{self, Reply};
 use super::tag;
-
-const MEDIA_TYPE: &str = "application/problem+json";
 
 /// An error to report to the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,15 +122,13 @@ impl Problem {
 
     /// [`Self::reply`] as raw HTTP/1.1 bytes, for a connection that closes afterwards.
     pub fn to_closing_response(&self) -> Vec<u8> {
-        let (status, body) = (self.kind.parts().1, self.body());
-        let is_retryable = status == StatusCode::SERVICE_UNAVAILABLE;
-        let head = format!(
-            "HTTP/1.1 {status}\r\ncontent-type: {MEDIA_TYPE}\r\ncache-control: no-store\r\n{}\
-             connection: close\r\ncontent-length: {}\r\n\r\n",
-            if is_retryable { "retry-after: 1\r\n" } else { "" },
-            body.len()
-        );
-        [head.into_bytes(), body].concat()
+        let status = self.kind.parts().1;
+        let headers = if status == StatusCode::SERVICE_UNAVAILABLE {
+            "cache-control: no-store\r\nretry-after: 1\r\n"
+        } else {
+            "cache-control: no-store\r\n"
+        };
+        closing_response(status, headers, &self.body())
     }
 
     /// Appends the problem as a JSON object.

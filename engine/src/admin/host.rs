@@ -2,11 +2,9 @@
 //! page can point its own domain at this machine and would then be able to read the admin API, but
 //! it cannot change the `Host` header. Other clients may use any name: they are not at risk.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-
 use hyper::header::{ACCEPT_LANGUAGE, HOST, HeaderMap, HeaderName, ORIGIN, REFERER, USER_AGENT};
-use hyper::http::uri::Authority;
-use hyper::{Request, StatusCode, Version};
+use hyper::{Request, StatusCode};
+use piccolo_http::host;
 
 use super::reply::{Reply, problem};
 use super::status::MemberStatus;
@@ -31,11 +29,7 @@ const LOOPBACK: [&str; 6] = [
 
 /// Refuses a request without exactly one valid `Host` header. HTTP/1.0 may omit it.
 pub(super) fn refuse_missing_host<B>(request: &Request<B>) -> Option<Reply> {
-    let mut lines = request.headers().get_all(HOST).iter();
-    let is_valid = match (lines.next(), lines.next()) {
-        (None, _) => request.version() < Version::HTTP_11,
-        (Some(host), second) => host.to_str().is_ok() && second.is_none(),
-    };
+    let is_valid = host::has_one(request, |host| host.to_str().is_ok());
     (!is_valid).then(|| problem(StatusCode::BAD_REQUEST, "send one Host header"))
 }
 
@@ -56,9 +50,7 @@ pub(super) fn refuse_unknown_host<B>(
     request: &Request<B>,
     members: &[MemberStatus],
 ) -> Option<Reply> {
-    let host = request.headers().get(HOST)?.to_str().unwrap_or_default();
-    // An absolute request target overrides the header (RFC 9112, 3.2.2).
-    let host = request.uri().authority().map_or(host, Authority::as_str);
+    let host = request.headers().get(HOST).and(host::of(request))?;
     let open = PROBES.contains(&request.uri().path()) || !is_from_browser(request.headers());
     if open || is_known(host, members) {
         return None;
@@ -74,12 +66,9 @@ fn is_from_browser(headers: &HeaderMap) -> bool {
 
 /// Whether `host` is known, with or without a port.
 fn is_known(host: &str, members: &[MemberStatus]) -> bool {
-    if let Some((address, _)) = host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        return address.parse::<Ipv6Addr>().is_ok();
-    }
-    let name = host.split_once(':').map_or(host, |(name, _)| name);
+    let name = host::without_port(host);
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-    name.parse::<Ipv4Addr>().is_ok()
+    host::is_literal(&name)
         || LOOPBACK.contains(&name.as_str())
         || name.ends_with(".localhost")
         || members.iter().any(|member| member.name.eq_ignore_ascii_case(&name))
@@ -96,6 +85,8 @@ fn is_this_machine(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use hyper::Version;
+
     use super::super::status::MemberState;
     use super::*;
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
-use hyper::StatusCode;
 use hyper::body::{Buf, Bytes};
+use piccolo_http::problem;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
@@ -98,10 +98,8 @@ impl IdleStream {
     /// hyper's own empty reply to a malformed request.
     fn poll_refuse(&mut self, cx: &mut Context<'_>, hyper_reply: &[u8]) -> Poll<io::Result<usize>> {
         if self.refusal.is_empty() {
-            let status =
-                hyper_reply.get(9..12).and_then(|digits| StatusCode::from_bytes(digits).ok());
             let detail = "the request is not valid HTTP/1.1, or its headers are too long";
-            self.refusal = encode_problem(status.unwrap_or(StatusCode::BAD_REQUEST), detail).into();
+            self.refusal = encode_problem(problem::status_of(hyper_reply), detail).into();
         }
         while self.refusal.has_remaining() {
             let written = Pin::new(&mut self.stream).poll_write(cx, &self.refusal);

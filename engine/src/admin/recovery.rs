@@ -1,12 +1,12 @@
 //! Recovery after a quorum loss: previews what removing the dead members would lose, and starts it.
 
 use hyper::StatusCode;
+use piccolo_http::{percent, query};
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::health::ClusterReply;
-use super::query::percent_decoded;
 use super::reply::{Reply, busy, json, problem};
 use super::requests::{AdminRequest, Requests};
 use super::status::{MemberState, NodeHealth, Status};
@@ -68,15 +68,15 @@ impl RecoveryReply {
 /// Removes the members that `query` names, all at once. The names make sure that only members that
 /// the operator saw in a [`RecoveryReply`] are removed, and none that died since.
 pub(super) fn recover(query: Option<&str>, status: &Status, requests: &Requests) -> Reply {
-    let pairs = query.into_iter().flat_map(|query| query.split('&'));
-    let given: Vec<&str> = pairs.filter_map(|pair| pair.strip_prefix("dead=")).collect();
+    let given: Vec<&str> = query::values(query, "dead").collect();
     if given.is_empty() {
         let detail = "name the dead members: /v1/cluster/recover?dead=NAME&dead=NAME";
         return problem(StatusCode::BAD_REQUEST, detail);
     }
     let mut names = Vec::new();
     for encoded in given {
-        let name = percent_decoded(encoded).and_then(|name| String::from_utf8(name).ok());
+        let name = percent::decode(encoded.as_bytes()).ok();
+        let name = name.and_then(|name| String::from_utf8(name.into_owned()).ok());
         let is_dead = |name: &String| {
             status.members.iter().any(|m| m.name == *name && m.state == MemberState::Dead)
         };

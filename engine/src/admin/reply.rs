@@ -4,11 +4,10 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
+use piccolo_http::problem::{MEDIA_TYPE, closing_response};
 use serde::Serialize;
 
 pub use crate::deprecated::admin_reply::*;
-
-const PROBLEM: &str = "application/problem+json";
 
 /// A reply with its whole body in memory.
 pub type Reply = Response<Full<Bytes>>;
@@ -20,18 +19,12 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Reply {
 
 /// What went wrong and what to do about it, as `application/problem+json`.
 pub fn problem(status: StatusCode, detail: &str) -> Reply {
-    build_reply(status, PROBLEM, problem_text(status, detail))
+    build_reply(status, MEDIA_TYPE, problem_text(status, detail))
 }
 
 /// Encodes a [`problem`] as a raw HTTP reply with `connection: close`.
 pub fn encode_problem(status: StatusCode, detail: &str) -> Vec<u8> {
-    let body = problem_text(status, detail);
-    let head = format!(
-        "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM}\r\nconnection: close\r\n\
-         content-length: {}\r\n\r\n",
-        body.len()
-    );
-    [head.into_bytes(), body].concat()
+    closing_response(status, "", &problem_text(status, detail))
 }
 
 fn problem_text(status: StatusCode, detail: &str) -> Vec<u8> {

@@ -2,13 +2,13 @@
 
 use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
+use piccolo_http::{percent, query};
 use piccolo_schema::key_slot::slot_of;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::health::{ClusterReply, MovesReply};
 use super::metrics::Metrics;
-use super::query::percent_decoded;
 use super::recovery::RecoveryReply;
 use super::reply::{Reply, busy, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
@@ -153,11 +153,10 @@ fn node(status: &Status) -> Reply {
 }
 
 fn locate(query: Option<&str>, status: &Status) -> Reply {
-    let mut pairs = query.into_iter().flat_map(|query| query.split('&'));
-    let Some(encoded) = pairs.find_map(|pair| pair.strip_prefix("key=")) else {
+    let Some(encoded) = query::values(query, "key").next() else {
         return problem(StatusCode::BAD_REQUEST, "name the key: /v1/cluster/ring/locate?key=KEY");
     };
-    let Some(key) = percent_decoded(encoded) else {
+    let Ok(key) = percent::decode(encoded.as_bytes()) else {
         return problem(StatusCode::BAD_REQUEST, "a % in the key needs two hexadecimal digits");
     };
     let slot = slot_of(&key).number();
@@ -233,7 +232,8 @@ const NOT_DEAD_YET: &str = "is not dead yet, but suspect: retry when `piccolo me
                             at once";
 
 fn remove(encoded: &str, query: Option<&str>, status: &Status, requests: &Requests) -> Reply {
-    let name = percent_decoded(encoded).and_then(|name| String::from_utf8(name).ok());
+    let name = percent::decode(encoded.as_bytes()).ok();
+    let name = name.and_then(|name| String::from_utf8(name.into_owned()).ok());
     let member = status.members.iter().find(|member| Some(&member.name) == name.as_ref());
     let refusal = match member.map(|member| member.state) {
         Some(MemberState::Dead) if !status.majority && query != Some(FORCE) => {

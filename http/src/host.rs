@@ -1,26 +1,45 @@
-//! The `Host` check that prevents DNS rebinding when no token is set. A web page can point its own
-//! domain at this machine, but it cannot put another name in `Host`.
+//! The `Host` header. A server without a token checks it to prevent DNS rebinding: a web page can
+//! point its own domain at this machine, but it cannot put another name in `Host`.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use hyper::Request;
-use hyper::header::HOST;
+use http::header::{HOST, HeaderValue};
+use http::uri::Authority;
+use http::{Request, Version};
+
+/// Whether `request` has exactly one `Host` header, which `is_valid` accepts. HTTP/1.0 may omit the
+/// header (RFC 9112, 3.2).
+pub fn has_one<B>(request: &Request<B>, is_valid: impl FnOnce(&HeaderValue) -> bool) -> bool {
+    let mut lines = request.headers().get_all(HOST).iter();
+    match (lines.next(), lines.next()) {
+        (None, _) => request.version() < Version::HTTP_11,
+        (Some(host), None) => is_valid(host),
+        (Some(_), Some(_)) => false,
+    }
+}
 
 /// The host that `request` is addressed to. An absolute URI as request target takes precedence over
 /// `Host` (RFC 9112, 3.2.2).
 pub fn of<B>(request: &Request<B>) -> Option<&str> {
-    let authority = request.uri().authority().map(hyper::http::uri::Authority::as_str);
+    let authority = request.uri().authority().map(Authority::as_str);
     authority.or_else(|| request.headers().get(HOST)?.to_str().ok())
+}
+
+/// `host` without its port. An IPv6 address keeps its brackets.
+pub fn without_port(host: &str) -> &str {
+    match host.find(']') {
+        Some(end) if host.starts_with('[') => &host[..=end],
+        _ => host.split_once(':').map_or(host, |(name, _)| name),
+    }
 }
 
 /// Whether `host`, with or without a port, is an IP address or `localhost`.
 pub fn is_literal(host: &str) -> bool {
-    if let Some(rest) = host.strip_prefix('[') {
-        let inside = rest.split_once(']');
-        return inside.is_some_and(|(address, _)| address.parse::<Ipv6Addr>().is_ok());
+    let name = without_port(host);
+    match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => name.parse::<Ipv4Addr>().is_ok() || name.eq_ignore_ascii_case("localhost"),
     }
-    let name = host.split_once(':').map_or(host, |(name, _)| name);
-    name.parse::<Ipv4Addr>().is_ok() || name.eq_ignore_ascii_case("localhost")
 }
 
 /// Whether `host` has only the characters of a name or address with an optional port. It may be

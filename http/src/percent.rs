@@ -2,6 +2,12 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+
+/// All but the unreserved characters, `/` and `:`.
+const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
+
 /// Invalid percent-encoding: a `%` that is not followed by two hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("byte {at}: % is not followed by two hex digits; write %25 for a percent sign")]
@@ -10,45 +16,28 @@ pub struct BadPercent {
     pub at: usize,
 }
 
-/// Decodes `text`.
+/// Decodes `text`. A plus sign is not a space.
 ///
 /// # Errors
 ///
 /// A `%` is not followed by two hex digits.
 pub fn decode(text: &[u8]) -> Result<Cow<'_, [u8]>, BadPercent> {
-    let Some(first) = text.iter().position(|&byte| byte == b'%') else {
+    if !text.contains(&b'%') {
         return Ok(Cow::Borrowed(text));
-    };
-    let (plain, mut rest) = text.split_at(first);
-    let mut bytes = Vec::with_capacity(text.len());
-    bytes.extend_from_slice(plain);
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let at = text.len() - after.len() - 1;
-        let digits = after.split_at_checked(2).ok_or(BadPercent { at })?;
-        let (&[high, low], after) = digits else { return Err(BadPercent { at }) };
-        let (Some(high), Some(low)) = (hex(high), hex(low)) else { return Err(BadPercent { at }) };
-        bytes.push(high << 4 | low);
-        rest = after;
     }
-    Ok(Cow::Owned(bytes))
+    // `percent_decode` would pass an invalid escape through.
+    let is_escape = |at: usize| {
+        text.get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
+    match (0..text.len()).find(|&at| text[at] == b'%' && !is_escape(at)) {
+        Some(at) => Err(BadPercent { at }),
+        None => Ok(percent_decode(text).into()),
+    }
 }
 
 /// Encodes `bytes` for use in a path, or as the value of a parameter.
 pub fn encode(bytes: &[u8]) -> String {
-    let written = |byte: &u8| {
-        let is_plain = byte.is_ascii_alphanumeric() || b"-._~/:".contains(byte);
-        if is_plain { char::from(*byte).to_string() } else { format!("%{byte:02X}") }
-    };
-    bytes.iter().map(written).collect()
-}
-
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).map(|value| value as u8)
+    percent_encode(bytes, ESCAPED).to_string()
 }
 
 #[cfg(test)]
@@ -63,6 +52,7 @@ mod tests {
             ("", &b""[..]),
             ("a/b+c", b"a/b+c"),
             ("%00%ff%Fe", b"\0\xff\xfe"),
+            ("a%20b+%ff%00", b"a b+\xff\0"),
             ("100%25", b"100%"),
             ("%2525", b"%25"),
         ] {
@@ -75,6 +65,11 @@ mod tests {
         for (text, at) in [("%", 0), ("a%1", 1), ("%41%zz", 3), ("%4", 0), ("%+1", 0)] {
             assert_eq!(decode(text.as_bytes()), Err(BadPercent { at }), "{text}");
         }
+    }
+
+    #[test]
+    fn only_unreserved_characters_slashes_and_colons_stay_unescaped() {
+        assert_eq!(encode(b"aZ0-._~/: +&%\xff"), "aZ0-._~/:%20%2B%26%25%FF");
     }
 
     proptest! {
