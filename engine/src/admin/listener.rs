@@ -23,12 +23,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::access::Access;
-use super::idle::{IdleStream, RequestState};
-use super::limits::Limits;
 use super::metrics::Metrics;
 use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
 use super::routes;
+use super::timeouts::{IdleStream, Limits, RequestState};
 use super::view::View;
 
 /// Maximum size of a request head. It fits a key of 10 KiB with every byte percent-encoded.
@@ -167,10 +166,10 @@ impl Context {
     }
 
     async fn serve(self, stream: TcpStream, from: IpAddr) {
-        let exchange = Arc::new(RequestState::default());
-        let stream = IdleStream::new(stream, self.limits, Arc::clone(&exchange));
+        let request_state = Arc::new(RequestState::default());
+        let stream = IdleStream::new(stream, self.limits, Arc::clone(&request_state));
         let answer = service_fn(|request: Request<Incoming>| {
-            exchange.begin();
+            request_state.begin();
             let reply = self.answer(&request, from);
             std::future::ready(Ok::<_, std::convert::Infallible>(reply))
         });

@@ -6,8 +6,6 @@
 //! `docs/guide/metrics.md` documents every family; a test keeps the two in sync.
 
 mod collector;
-mod databases;
-mod disk;
 mod families;
 mod process;
 #[cfg(test)]

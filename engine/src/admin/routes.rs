@@ -15,7 +15,7 @@ use super::requests::{AdminRequest, Requests};
 use super::status::{MemberState, RangeStatus, Status};
 use super::verdict::Verdict;
 use super::view::View;
-use super::{discovery, host, page, recovery};
+use super::{access, discovery, page, recovery};
 
 /// Maximum size of a request body. No route takes one; a body up to this size is ignored.
 pub const BODY_BYTES_MAX: u64 = 1 << 10;
@@ -87,7 +87,7 @@ fn handle_change(
     if request.method().as_str() != method {
         return Some(method_not_allowed(method));
     }
-    if host::is_cross_origin(request.headers()) {
+    if access::is_cross_origin(request.headers()) {
         let detail = format!("cross-origin requests cannot make changes: use `{command}`");
         return Some(problem(StatusCode::FORBIDDEN, &detail));
     }

@@ -6,6 +6,7 @@ use piccolo_command as command;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
 use piccolo_gossip::{ProbeTimes, Stats};
+use piccolo_schema::database::Database;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
@@ -41,9 +42,9 @@ impl NodeCollector {
         self.connections(&status, &mut out);
         self.shards(&mut out);
         self.slots(&mut out);
-        super::disk::log(&self.shared, &mut out);
-        super::databases::sizes(&status, &self.shared, &mut out);
-        super::databases::scripts(&self.shared, &mut out);
+        wal(&self.shared, &mut out);
+        databases(&status, &self.shared, &mut out);
+        scripts(&self.shared, &mut out);
         cluster(&status, &mut out);
         gossip(&status.counts.gossip, &mut out);
         out
@@ -328,4 +329,59 @@ fn gossip(stats: &Stats, out: &mut Families) {
     );
     let help = "Updates about unknown members that were ignored, as when the member table is full.";
     out.counter("piccolo_gossip_claims_ignored_total", help).set(stats.claims_ignored);
+}
+
+/// Adds the WAL metrics. Without a data directory they report a healthy state.
+fn wal(shared: &[SharedCounters], out: &mut Families) {
+    let Some(SharedCounters { wal_writer, .. }) = shared.first() else { return };
+    let wal_buffers = || shared.iter().map(|shared| &shared.wal);
+    out.gauge("piccolo_log_bytes", "Size of the WAL on disk.").set(wal_writer.bytes.get());
+    out.counter("piccolo_log_written_bytes_total", "Bytes written to the WAL, by kind.")
+        .with(&[("kind", "change")], wal_writer.change_bytes.get() as f64)
+        .with(&[("kind", "image")], wal_writer.checkpoint_bytes.get() as f64);
+    let lag = wal_buffers().map(|buffer| buffer.lag_micros.get()).max().unwrap_or(0);
+    out.gauge("piccolo_log_unsynced_seconds", "Age of the oldest change that is not durable.")
+        .set_f64(lag as f64 / 1e6);
+    out.histogram("piccolo_log_sync_seconds", "Duration of WAL fsync calls.")
+        .durations(&[], [&wal_writer.syncs].into_iter());
+    out.counter("piccolo_log_failures_total", "Failed WAL writes and fsyncs.")
+        .set(wal_writer.failures.get());
+    out.gauge("piccolo_log_state", "Disk state: 0 healthy, 1 slow, 2 full, 3 failing.")
+        .set(SharedCounters::disk_fault(shared));
+    out.gauge("piccolo_log_read_ratio", "Progress of WAL replay at startup, from 0 to 1.")
+        .set_f64(wal_writer.read_ratio());
+    out.gauge("piccolo_disk_free_bytes", "Bytes free on the disk of the data directory.")
+        .set(wal_writer.free_bytes.get());
+}
+
+/// Adds the sizes of database 0, and of each other database in which this node leads keys.
+fn databases(status: &Status, shared: &[SharedCounters], out: &mut Families) {
+    let sizes = || {
+        Database::all()
+            .map(|database| (database, SharedCounters::size_led(shared, database)))
+            .filter(|(database, size)| *database == Database::FIRST || size.entries > 0)
+    };
+    let mut series = out.gauge("piccolo_database_keys", "Keys that this node leads, by database.");
+    for (database, size) in sizes() {
+        series = series.with(&[("database", &database.to_string())], size.entries as f64);
+    }
+    let mut series = out.gauge("piccolo_database_bytes", "Memory of keys led here, by database.");
+    for (database, size) in sizes() {
+        series = series.with(&[("database", &database.to_string())], size.bytes as f64);
+    }
+    let help = "Bytes by which a single-slot database that this node leads can grow.";
+    let mut series = out.gauge("piccolo_database_room_bytes", help);
+    let me = status.nodes.iter().filter(|node| node.name == status.name);
+    for database in me.flat_map(|node| &node.databases) {
+        let room = database.room_bytes.map_or(f64::INFINITY, |bytes| bytes as f64);
+        series = series.with(&[("database", &database.number.to_string())], room);
+    }
+}
+
+fn scripts(shared: &[SharedCounters], out: &mut Families) {
+    let gauges = || shared.iter().map(|shared| &shared.scripts);
+    out.gauge("piccolo_script_bytes", "Memory used by Lua.")
+        .set(gauges().map(|gauges| gauges.bytes()).sum());
+    out.counter("piccolo_scripts_overdue_total", "Scripts aborted at the time limit.")
+        .set(gauges().map(|gauges| gauges.timed_out()).sum());
 }

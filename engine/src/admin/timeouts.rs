@@ -1,5 +1,6 @@
-//! A socket wrapper with idle timeouts: before the first byte, within a request head, and between
-//! requests. It also replaces hyper's empty reply to a malformed request with a problem+json reply.
+//! The limits of the admin port, and the socket wrapper that enforces its timeouts: before the
+//! first byte, within a request head, and between requests. The wrapper also replaces hyper's empty
+//! reply to a malformed request with a problem+json reply.
 //!
 //! Hyper has its own timeout for a request head, but it also runs between requests, so it would
 //! close the keep-alive connections of health checks.
@@ -9,6 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use hyper::body::{Buf, Bytes};
 use piccolo_http::problem;
@@ -16,8 +18,36 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::limits::Limits;
 use super::reply::encode_problem;
+
+/// The connection limit and the timeouts of the admin port.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Maximum connections; further ones get a 503 and are closed. Default 256: enough for health
+    /// checks and a few people, and far below any limit on open files.
+    pub connections_max: usize,
+    /// How long a connection may send nothing at first. Default 10 s.
+    pub first_byte: Duration,
+    /// How long a request's head may take from its first byte. Default 10 s.
+    pub head: Duration,
+    /// How long a connection may be idle after that. Default 60 s: longer than the interval of
+    /// typical health checks, which then keep their connection.
+    pub idle: Duration,
+    /// How long shutdown waits for replies in progress. Default 1 s: replies are ready at once.
+    pub stop: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            connections_max: 256,
+            first_byte: Duration::from_secs(10),
+            head: Duration::from_secs(10),
+            idle: Duration::from_mins(1),
+            stop: Duration::from_secs(1),
+        }
+    }
+}
 
 /// The state of the current request, shared between the socket and the request handler.
 #[derive(Debug, Default)]
