@@ -21,8 +21,6 @@
 //! * [`json`]: parsing of JSON request bodies.
 //! * [`operation`]: one operation on one key.
 //! * [`item`]: operations in JSON.
-//! * `get_batch`: the fast path for a batch that has only `get` items.
-//! * `verbatim`: bytes that need no escape in JSON.
 //! * [`collection`]: hashes, lists and sets in JSON.
 //! * [`long_value`]: a value in JSON that is decoded in chunks.
 //! * [`upstash`]: Redis commands in JSON.
@@ -37,7 +35,6 @@ pub mod condition;
 pub mod cors;
 pub mod envelope;
 pub mod event;
-mod get_batch;
 pub mod head;
 pub mod item;
 pub mod json;
@@ -53,6 +50,5 @@ pub mod route;
 pub mod tag;
 pub mod ttl;
 pub mod upstash;
-mod verbatim;
 
 pub use piccolo_http::{host, percent};

@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 
-use super::verbatim::is_verbatim;
 use super::{base64, meta, tag};
 
 pub use crate::deprecated::http_envelope::*;
@@ -63,22 +62,14 @@ pub fn write(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) -> Vec<u8> {
 
 /// Appends the fields of an envelope, without its braces.
 pub fn append_fields(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
-    if is_verbatim(key) && is_verbatim(value) {
-        to.extend_from_slice(br#""key":""#);
-        to.extend_from_slice(key);
-        to.extend_from_slice(br#"","value":""#);
-        to.extend_from_slice(value);
-        to.extend_from_slice(br#"","encoding":"utf-8""#);
-    } else {
-        text_field(r#""key":"#, key, to);
-        let value = Text::of(value);
-        let (value, encoding) = match &value {
-            Text::Plain(text) => (*text, "utf-8"),
-            Text::Bytes { base64 } => (base64.as_str(), "base64"),
-        };
-        field(r#","value":"#, &value, to);
-        verbatim_field(r#","encoding":"#, encoding.as_bytes(), to);
-    }
+    text_field(r#""key":"#, key, to);
+    let value = Text::of(value);
+    let (value, encoding) = match &value {
+        Text::Plain(text) => (*text, r#","encoding":"utf-8""#),
+        Text::Bytes { base64 } => (base64.as_str(), r#","encoding":"base64""#),
+    };
+    field(r#","value":"#, &value, to);
+    to.extend_from_slice(encoding.as_bytes());
     append_entry_meta(entry_meta, to);
 }
 
@@ -103,10 +94,6 @@ fn append_entry_meta(entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
     if let Some(at) = entry_meta.expires_at_ms {
         field(r#","expires_at_ms":"#, &at, to);
     }
-    // Fast path: only a content type, since the line feed before an encoding is not verbatim.
-    if !entry_meta.meta.is_empty() && is_verbatim(entry_meta.meta) {
-        return verbatim_field(r#","content_type":"#, entry_meta.meta, to);
-    }
     let (kind, encoding) = meta::split(entry_meta.meta);
     if !kind.is_empty() {
         text_field(r#","content_type":"#, kind, to);
@@ -124,19 +111,7 @@ fn field(prefix: &str, value: &impl Serialize, to: &mut Vec<u8>) {
 
 #[inline]
 fn text_field(prefix: &str, bytes: &[u8], to: &mut Vec<u8>) {
-    if is_verbatim(bytes) {
-        verbatim_field(prefix, bytes, to);
-    } else {
-        field(prefix, &Text::of(bytes), to);
-    }
-}
-
-#[inline]
-fn verbatim_field(prefix: &str, bytes: &[u8], to: &mut Vec<u8>) {
-    to.extend_from_slice(prefix.as_bytes());
-    to.push(b'"');
-    to.extend_from_slice(bytes);
-    to.push(b'"');
+    field(prefix, &Text::of(bytes), to);
 }
 
 /// An upper bound on the length of what [`write()`] returns.
@@ -152,9 +127,6 @@ pub fn bytes_worst(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
 
 /// The length of `bytes` as a JSON string, or in base64 if they are not UTF-8.
 fn text_bytes(bytes: &[u8]) -> usize {
-    if is_verbatim(bytes) {
-        return bytes.len();
-    }
     if std::str::from_utf8(bytes).is_err() {
         return bytes.len().div_ceil(3) * 4;
     }
@@ -215,18 +187,6 @@ mod tests {
             let mut ours = Vec::new();
             text_field("", &bytes, &mut ours);
             assert_eq!(ours, serde_json::to_vec(&Text::of(&bytes)).unwrap());
-        }
-    }
-
-    #[test]
-    fn each_byte_is_classified_at_any_offset_and_length() {
-        for (length, at) in (1..42).flat_map(|length| (0..length).map(move |at| (length, at))) {
-            let mut bytes = vec![b'a'; length];
-            for byte in 0..=u8::MAX {
-                bytes[at] = byte;
-                let is_plain = (0x20..0x80).contains(&byte) && !br#""\"#.contains(&byte);
-                assert_eq!(is_verbatim(&bytes), is_plain, "{bytes:?}");
-            }
         }
     }
 

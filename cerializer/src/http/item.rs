@@ -13,7 +13,7 @@ use super::long_value::LongValue;
 use super::operation::{Action, Operation, Put};
 use super::problem::Problem;
 use super::ttl::TTL_MS_MAX;
-use super::{base64, get_batch, meta, tag};
+use super::{base64, meta, tag};
 
 /// Maximum operations per batch.
 pub const BATCH_ITEMS_MAX: usize = 1000;
@@ -27,10 +27,6 @@ const LONG_BYTES: usize = 1 << 20;
 ///
 /// Names the first invalid item.
 pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
-    get_batch::try_parse(database, text, BATCH_ITEMS_MAX).map_or_else(|| parse(database, text), Ok)
-}
-
-fn parse(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
     if json::is_array(text) {
         return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
     }
@@ -311,19 +307,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn reads_are_recognised_as_they_would_be_parsed(
-            text in batches_of_reads(),
-            damage in prop::option::of(prop::sample::select(b"\"\\,:{}[] \x0c\0\xffg".as_slice())),
-        ) {
-            let (database, text) = (Database::FIRST, text.as_bytes());
-            let fast = get_batch::try_parse(database, text, 3);
-            prop_assert_eq!(fast.map(Ok), Some(parse(database, text)));
-            for at in 0..text.len() {
-                let damaged = [&text[..at], damage.as_slice(), &text[at + 1..]].concat();
-                if let Some(reads) = get_batch::try_parse(database, &damaged, 3) {
-                    prop_assert_eq!(Ok(reads), parse(database, &damaged));
-                }
-            }
+        fn reads_are_parsed_with_any_white_space_and_field_order(text in batches_of_reads()) {
+            let document: serde_json::Value = serde_json::from_str(&text).unwrap();
+            let reads = document["ops"].as_array().unwrap().iter().map(|item| {
+                let key = item["key"].as_str().unwrap().as_bytes().into();
+                Operation { database: Database::FIRST, key, action: Action::Get }
+            });
+            prop_assert_eq!(batch(Database::FIRST, text.as_bytes()), Ok(reads.collect()));
         }
 
         #[test]
