@@ -96,6 +96,18 @@ pub(crate) mod http_reply {
 }
 
 pub(crate) mod upstream {
+    #[deprecated = "moved to `batch`"]
+    #[doc(hidden)]
+    pub mod answers {
+        pub use crate::upstream::batch::Answers;
+    }
+
+    #[deprecated = "renamed to `batch`"]
+    #[doc(hidden)]
+    pub mod many {
+        pub use crate::upstream::batch::Call;
+    }
+
     #[deprecated = "renamed to `body_connection`"]
     #[doc(hidden)]
     pub mod stream {

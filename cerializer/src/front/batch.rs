@@ -18,7 +18,7 @@ use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
 use crate::http::{item, query, route, tag};
 use crate::upstream::answer::{Answer, Entry};
-use crate::upstream::answers::Answers;
+use crate::upstream::batch::Answers;
 
 /// The JSON result of a write.
 #[derive(Default, Serialize)]

@@ -15,8 +15,7 @@ use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
-use crate::upstream::answers::Answers;
-use crate::upstream::many::Call;
+use crate::upstream::batch::{Answers, Call};
 
 /// Bytes that count as one request in a wave's weight: a connection holds 4096 requests, or 16 MiB.
 const WEIGHT_BYTES: usize = piccolo_client::UNANSWERED_BYTES_MAX / piccolo_client::UNANSWERED_MAX;

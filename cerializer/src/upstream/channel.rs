@@ -16,7 +16,7 @@ use tokio::io::AsyncWrite as _;
 use tokio::sync::oneshot;
 
 use super::answer::{Answer, Failure};
-use super::answers::{AnswerCollector, PendingRequests, RequestRef};
+use super::batch::answers::{AnswerCollector, PendingRequests, RequestRef};
 use super::socket::Socket;
 use crate::clock::Clock;
 use crate::key::Key;

@@ -1,11 +1,14 @@
 //! Sends a batch of requests, grouped by node and lane, with failover.
 
+pub(super) mod answers;
+
 use std::rc::Rc;
 
 use piccolo_schema::kv::Op;
 
+pub use self::answers::Answers;
+use self::answers::{AnswerCollector, RequestRef};
 use super::answer::{Answer, Failure};
-use super::answers::{AnswerCollector, Answers, RequestRef};
 use super::cluster::{Cluster, NODES_TRIED_MAX, is_read};
 use super::lane::Lane;
 use super::node::Node;

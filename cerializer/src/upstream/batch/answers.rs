@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::kv::{self, Value};
 
-use super::answer::{Answer, Failure};
+use crate::upstream::answer::{Answer, Failure};
 
 /// Maximum length of a short value. A longer value costs more to move, when the shared buffer
 /// grows, than to allocate separately.
@@ -53,7 +53,7 @@ impl Answers {
     }
 
     /// The answer at this index, unless it is [short](Self::short).
-    pub(super) fn other(&self, index: usize) -> Option<&Result<Answer, Failure>> {
+    pub(crate) fn other(&self, index: usize) -> Option<&Result<Answer, Failure>> {
         if let StoredAnswer::Other(answer) = &self.by_request[index] { Some(answer) } else { None }
     }
 
@@ -100,7 +100,7 @@ impl Answers {
     }
 
     /// Placeholders for `count` unanswered requests.
-    pub(super) fn missing(count: usize) -> Self {
+    pub(crate) fn missing(count: usize) -> Self {
         Self {
             by_request: (0..count).map(|_| StoredAnswer::Missing).collect(),
             short_buffer: Vec::new(),
@@ -110,7 +110,7 @@ impl Answers {
 
 /// Collects answers as they arrive. Dropping it discards the answers but cancels no request.
 #[derive(Debug)]
-pub(super) struct AnswerCollector(Rc<RefCell<State>>);
+pub(crate) struct AnswerCollector(Rc<RefCell<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -121,23 +121,23 @@ struct State {
 
 impl AnswerCollector {
     /// Each answer that arrives overwrites the one at its index in `answers`.
-    pub(super) fn new(answers: Answers) -> Self {
+    pub(crate) fn new(answers: Answers) -> Self {
         Self(Rc::new(RefCell::new(State { answers, pending_count: 0, waker: None })))
     }
 
     /// Registers requests whose answers will arrive in this order.
-    pub(super) fn register(&self, requests: Vec<RequestRef>) -> PendingRequests {
+    pub(crate) fn register(&self, requests: Vec<RequestRef>) -> PendingRequests {
         self.0.borrow_mut().pending_count += requests.len();
         PendingRequests { state: Rc::downgrade(&self.0), remaining: requests.into_iter() }
     }
 
     /// Records why a request could not be sent.
-    pub(super) fn fail(&self, request_ref: RequestRef, failure: Failure) {
+    pub(crate) fn fail(&self, request_ref: RequestRef, failure: Failure) {
         self.register(vec![request_ref]).complete_next(Err(failure));
     }
 
     /// Waits until every registered request has an answer or a failure.
-    pub(super) async fn wait_for_all(self) -> Answers {
+    pub(crate) async fn wait_for_all(self) -> Answers {
         poll_fn(|cx| {
             let mut state = self.0.borrow_mut();
             if state.pending_count == 0 {
@@ -152,18 +152,18 @@ impl AnswerCollector {
 
 /// Identifies one request of a batch by its index.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RequestRef {
+pub(crate) struct RequestRef {
     index: u32,
     /// The slot of the request's key, if it has a key.
     slot: Option<Slot>,
 }
 
 impl RequestRef {
-    pub(super) fn new(index: usize, slot: Option<Slot>) -> Self {
+    pub(crate) fn new(index: usize, slot: Option<Slot>) -> Self {
         Self { index: index as u32, slot }
     }
 
-    pub(super) fn index(self) -> usize {
+    pub(crate) fn index(self) -> usize {
         self.index as usize
     }
 }
@@ -171,23 +171,23 @@ impl RequestRef {
 /// The requests of a batch that await answers on one connection, oldest first.
 #[derive(Debug)]
 #[must_use = "the batch waits until these requests are completed"]
-pub(super) struct PendingRequests {
+pub(crate) struct PendingRequests {
     state: Weak<RefCell<State>>,
     remaining: std::vec::IntoIter<RequestRef>,
 }
 
 impl PendingRequests {
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.remaining.len() == 0
     }
 
-    pub(super) fn next_slot(&self) -> Option<Slot> {
+    pub(crate) fn next_slot(&self) -> Option<Slot> {
         self.remaining.as_slice().first()?.slot
     }
 
     #[expect(clippy::inline_always, reason = "mostly optimized out for a short entry")]
     #[inline(always)]
-    pub(super) fn complete_next(&mut self, result: Result<&kv::Answer<'_>, Failure>) {
+    pub(crate) fn complete_next(&mut self, result: Result<&kv::Answer<'_>, Failure>) {
         let (Some(request_ref), Some(state)) = (self.remaining.next(), self.state.upgrade()) else {
             return;
         };
