@@ -3,19 +3,22 @@
 //! * [`listener`]: accepts connections, and drains them at shutdown.
 //! * [`activity`]: inactivity timeouts.
 //! * [`service`]: dispatches requests to their handlers.
+//! * `access`, `admission`: which requests are allowed, and how many may run at once.
+//! * `read`, `write`, `listing`, `batch`, `import`, `export`, `commands`, `watch`: the handlers.
+//! * `errors`: the problem that a client gets for each error of a node.
 //! * [`metrics`]: Prometheus metrics.
 
 mod access;
 pub mod activity;
+mod admission;
 mod batch;
 mod body;
-mod budget;
 mod commands;
 mod descriptors;
 mod download;
+mod errors;
 mod export;
 mod import;
-mod inbound;
 pub mod listener;
 mod listing;
 pub mod metrics;

@@ -5,9 +5,9 @@ use hyper::{Request, StatusCode};
 use piccolo_schema::kv::{self, Value};
 use serde::Serialize;
 
-use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, problem_from_answer};
-use super::budget::{DOCUMENT_BYTES_MAX, Reservation};
-use super::inbound::Inbound;
+use super::admission::{DOCUMENT_BYTES_MAX, Reservation};
+use super::body::{Inbound, SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::errors::problem_from_answer;
 use super::representation::entry_meta;
 use super::service::Service;
 use super::wave::Wave;
@@ -44,8 +44,10 @@ impl Service {
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
         let body = self.buffer_body(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
         let operations = item::batch(database, &body)?;
-        let mut results =
-            Results { text: br#"{"results":["#.to_vec(), reservation: self.budget.reservation() };
+        let mut results = Results {
+            text: br#"{"results":["#.to_vec(),
+            reservation: self.admission.reservation(),
+        };
         let deadline = stopwatch() + self.body_timeout;
         let mut remaining = operations.as_slice();
         while !remaining.is_empty() {
@@ -70,7 +72,7 @@ impl Service {
         let body = self.buffer_body(request.body_mut(), WHOLE_BYTES_MAX as usize).await?;
         let operation = Operation::of(&request, &body)?;
         let answer = self.wave(std::slice::from_ref(&operation)).await.remove(0);
-        let mut results = Results { text: Vec::new(), reservation: self.budget.reservation() };
+        let mut results = Results { text: Vec::new(), reservation: self.admission.reservation() };
         let version = self.complete_operation(&operation, answer, &mut results).await?;
         let mut reply = results.reply();
         reply.headers_mut().extend(version.map(|version| (ETAG, tag::value(version))));

@@ -1,23 +1,68 @@
-//! Reads request bodies, and maps node answers and failures to problems.
+//! Request bodies: their size classes, and reading them under a timeout.
 
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use hyper::body::Body;
-use piccolo_schema::kv::Reason;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::activity::Activity;
 use crate::http::problem::{Kind, Problem};
-use crate::upstream::answer::{Answer, Failure};
 
 /// Maximum length of a body that uses a connection shared with other small requests.
 pub(super) const SMALL_BYTES_MAX: u64 = 64 << 10;
 
 /// Maximum length of a body or value that is buffered completely in memory.
 pub(super) const WHOLE_BYTES_MAX: u64 = 1 << 20;
+
+/// The body of a request. It records whether it was read to its end.
+#[derive(Debug)]
+pub struct Inbound {
+    body: Incoming,
+    activity: Rc<Activity>,
+}
+
+impl Inbound {
+    /// Marks the body as unread in `activity` until it is read to its end.
+    pub(super) fn new(body: Incoming, activity: Rc<Activity>) -> Self {
+        activity.unread.set(!body.is_end_stream());
+        Self { body, activity }
+    }
+
+    /// The state of the body's connection.
+    pub(super) fn activity(&self) -> Rc<Activity> {
+        Rc::clone(&self.activity)
+    }
+}
+
+impl Body for Inbound {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        if matches!(frame, Poll::Ready(None)) || self.body.is_end_stream() {
+            self.activity.unread.set(false);
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
 
 /// The next chunk of `body`; `None` at its end.
 pub(super) async fn next_chunk<B>(body: &mut B, limit: Duration) -> Result<Option<Bytes>, Problem>
@@ -71,89 +116,14 @@ where
     Ok(Some((all.freeze(), permit)))
 }
 
-/// Wraps `bytes` so that `permit` is released only when their memory is freed.
-pub(super) fn with_permit(bytes: Vec<u8>, permit: OwnedSemaphorePermit) -> Bytes {
-    struct BytesWithPermit {
-        bytes: Vec<u8>,
-        _permit: OwnedSemaphorePermit,
-    }
-    impl AsRef<[u8]> for BytesWithPermit {
-        fn as_ref(&self) -> &[u8] {
-            &self.bytes
-        }
-    }
-    Bytes::from_owner(BytesWithPermit { bytes, _permit: permit })
-}
-
-/// The problem for an answer other than the expected one.
-pub(super) fn problem_from_answer(answer: Answer) -> Problem {
-    match answer {
-        Answer::Unmet(current) => Problem::version_mismatch(current),
-        Answer::Absent => Problem::no_such_key(),
-        Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
-        Answer::Refused { detail, .. } if detail.starts_with("WRONGTYPE") => {
-            let detail = "the key holds a hash, list, set, sorted set or stream: POST a command \
-                          to / or /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY]";
-            Problem::new(Kind::WrongType, detail)
-        }
-        Answer::Refused { reason, detail } => {
-            let kind = match reason {
-                Reason::Malformed => Kind::BadRequest,
-                Reason::TooLarge => Kind::BodyTooLarge,
-                Reason::OutOfMemory => Kind::OutOfMemory,
-                Reason::NotServed | Reason::Leaving => Kind::NotServed,
-                Reason::Busy => Kind::Busy,
-                Reason::WrongType => Kind::WrongType,
-                Reason::Unauthorised => Kind::BadGateway,
-            };
-            Problem::new(kind, detail)
-        }
-        other => {
-            Problem::new(Kind::BadGateway, format!("unexpected reply from the node: {other:?}"))
-        }
-    }
-}
-
-/// The problem for a request that got no answer.
-pub(super) fn problem_from_failure(failure: &Failure, is_write: bool) -> Problem {
-    if is_write && failure.may_have_happened() {
-        let detail = format!("the write may have been executed: read the key ({failure})");
-        return Problem::new(Kind::OutcomeUnknown, detail);
-    }
-    let kind = match failure {
-        Failure::Timeout => Kind::Timeout,
-        Failure::Full { .. } => Kind::Busy,
-        Failure::TooLong { what: "a value", .. } => Kind::BodyTooLarge,
-        Failure::TooLong { .. } => Kind::BadRequest,
-        Failure::Refused { reason: Reason::Leaving | Reason::Busy, .. } => Kind::NotServed,
-        Failure::Refused { .. } => Kind::BadGateway,
-        Failure::Connect(_) | Failure::Lost { .. } => Kind::NoNode,
-    };
-    Problem::new(kind, failure)
-}
-
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
     use std::sync::Arc;
-    use std::task::{Context, Poll};
 
-    use hyper::body::Frame;
     use tokio::sync::Semaphore;
 
     use super::*;
-
-    #[test]
-    fn only_a_write_can_have_an_unknown_outcome() {
-        let lost = |sent| Failure::Lost { sent, why: String::new() };
-        assert_eq!(problem_from_failure(&lost(true), true).kind, Kind::OutcomeUnknown);
-        assert_eq!(problem_from_failure(&Failure::Timeout, true).kind, Kind::OutcomeUnknown);
-        assert_eq!(problem_from_failure(&lost(false), true).kind, Kind::NoNode);
-        assert_eq!(problem_from_failure(&lost(true), false).kind, Kind::NoNode);
-        assert_eq!(problem_from_failure(&Failure::Timeout, false).kind, Kind::Timeout);
-        let unknown = problem_from_answer(Answer::Unknown("why".into()));
-        assert_eq!(unknown.kind, Kind::OutcomeUnknown);
-    }
 
     /// A body of this many chunks of 10 KiB.
     struct ChunkedBody(usize);
@@ -205,35 +175,5 @@ mod tests {
             drop(permit);
             assert_eq!(semaphore.available_permits(), 1);
         });
-    }
-
-    #[test]
-    fn a_permit_is_held_as_long_as_the_memory() {
-        let semaphore = Arc::new(Semaphore::new(1));
-        let permit = Arc::clone(&semaphore).try_acquire_owned().unwrap();
-        let bytes = with_permit(vec![b'x'; 10], permit);
-        let part = bytes.slice(3..5);
-        drop(bytes);
-        assert_eq!((&part[..], semaphore.available_permits()), (&b"xx"[..], 0));
-        drop(part);
-        assert_eq!(semaphore.available_permits(), 1);
-    }
-
-    #[test]
-    fn refusals_have_their_status() {
-        for (reason, status) in [
-            (Reason::Malformed, 400),
-            (Reason::TooLarge, 413),
-            (Reason::OutOfMemory, 507),
-            (Reason::NotServed, 503),
-            (Reason::Leaving, 503),
-            (Reason::Busy, 503),
-            (Reason::Unauthorised, 502),
-            (Reason::WrongType, 409),
-        ] {
-            let problem = problem_from_answer(Answer::Refused { reason, detail: String::new() });
-            assert_eq!(problem.kind.parts().1.as_u16(), status, "{reason:?}");
-        }
-        assert_eq!(problem_from_answer(Answer::Unmet(None)).kind, Kind::VersionMismatch);
     }
 }

@@ -2,9 +2,9 @@
 
 use hyper::Request;
 
-use super::body::problem_from_failure;
-use super::budget::{DOCUMENT_BYTES_MAX, Reservation};
-use super::inbound::Inbound;
+use super::admission::{DOCUMENT_BYTES_MAX, Reservation};
+use super::body::Inbound;
+use super::errors::{check_replies, problem_from_failure};
 use super::service::Service;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
@@ -27,7 +27,7 @@ impl Service {
         let bytes_max = DOCUMENT_BYTES_MAX.min(self.body_bytes_max as usize);
         let body = self.buffer_body(request.body_mut(), bytes_max).await?;
         let call = Call::of(shape, request.headers(), &body)?;
-        let mut reservation = self.budget.reservation();
+        let mut reservation = self.admission.reservation();
         let key = Key { database, name: &call.key };
         let replies = self.execute(key, &call.commands, &mut reservation).await?;
         let (status, text) = call.answer(&replies);
@@ -43,7 +43,7 @@ impl Service {
         commands: &Commands,
         reservation: &mut Reservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
-        let _permit = self.acquire_body_permit().await?;
+        let _permit = self.admission.acquire_body_permit().await?;
         let connection = self.connect(key).await?;
         let replies = self.exchange(&connection, commands, reservation).await?;
         self.cluster.idle.put_back(connection);
@@ -57,7 +57,7 @@ impl Service {
         transaction: &Commands,
     ) -> Result<bool, Problem> {
         let (_permit, reservation) =
-            (self.acquire_body_permit().await?, &mut self.budget.reservation());
+            (self.admission.acquire_body_permit().await?, &mut self.admission.reservation());
         let connection = self.connect(key).await?;
         let mut probe = Commands::of(&[b"WATCH", key.name]);
         probe.push(&[b"EXISTS", key.name]);
@@ -95,22 +95,6 @@ impl Service {
         self.cluster.record_failure(&failure);
         Err(problem_from_failure(&failure, true))
     }
-}
-
-/// Returns `replies`, or the problem for the first error among them.
-pub(super) fn check_replies(replies: Vec<u8>) -> Result<Vec<u8>, Problem> {
-    let error = resp::tokens(&replies).find(|token| matches!(token, Token::Error(_)));
-    let Some(Token::Error(why)) = error else { return Ok(replies) };
-    let why = String::from_utf8_lossy(why);
-    let why = why.trim_start_matches("EXECABORT Transaction discarded because of: ");
-    let kind = match why.split(' ').next() {
-        Some("UNKNOWN") => Kind::OutcomeUnknown,
-        Some("CLUSTERDOWN" | "LOADING") => Kind::NotServed,
-        Some("BUSY" | "MISCONF") => Kind::Busy,
-        Some("OOM") => Kind::OutOfMemory,
-        _ => Kind::BadRequest,
-    };
-    Err(Problem::new(kind, why))
 }
 
 fn replies_too_large() -> Problem {

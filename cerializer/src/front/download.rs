@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::body::{problem_from_answer, problem_from_failure};
+use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::ChunkSource;
@@ -39,7 +39,7 @@ impl Service {
             self.cluster.record_failure(&failure);
             problem_from_failure(&failure, false)
         };
-        let permit = self.acquire_body_permit().await?;
+        let permit = self.admission.acquire_body_permit().await?;
         let (node, mut connection) = self.cluster.body_connection(key).await.map_err(failed)?;
         let answer = tokio::time::timeout(self.node_timeout, connection.get(key)).await;
         let mut entry = match answer.unwrap_or(Err(Failure::Timeout)).map_err(failed)? {

@@ -12,8 +12,8 @@ use piccolo_schema::kv::{Op, Reason, Scan};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::activity::Activity;
-use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, problem_from_answer, problem_from_failure};
-use super::inbound::Inbound;
+use super::body::{Inbound, SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::errors::{problem_from_answer, problem_from_failure};
 use super::representation::entry_meta;
 use super::service::Service;
 use crate::http::operation::{Action, Operation};
@@ -57,7 +57,7 @@ impl Service {
             text: Vec::new(),
             client,
             activity: request.body().activity(),
-            _permit: self.try_bulk_permit()?,
+            _permit: self.admission.try_bulk_permit()?,
         };
         // Scan before the head is sent, while a failure can still set the status.
         let first = export.page(0).await?;

@@ -9,8 +9,8 @@ use piccolo_schema::kv::Expiry;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use serde::Serialize;
 
-use super::body::{WHOLE_BYTES_MAX, next_chunk, problem_from_answer};
-use super::inbound::Inbound;
+use super::body::{Inbound, WHOLE_BYTES_MAX, next_chunk};
+use super::errors::problem_from_answer;
 use super::service::Service;
 use crate::clock::wall_ms;
 use crate::http::collection::{Line, is_left_out};
@@ -68,7 +68,7 @@ impl Service {
             Some(b"keep") => true,
             Some(_) => return Err(Problem::bad_request("existing: write replace or keep")),
         };
-        let _permit = self.try_bulk_permit()?;
+        let _permit = self.admission.try_bulk_permit()?;
         let mut import = Import {
             service: self,
             database,
@@ -86,7 +86,7 @@ impl Service {
 
 impl Import<'_> {
     async fn read(&mut self, mut body: Inbound) -> Result<(), Problem> {
-        let (mut text, mut reservation) = (Vec::new(), self.service.budget.reservation());
+        let (mut text, mut reservation) = (Vec::new(), self.service.admission.reservation());
         while let Some(chunk) = next_chunk(&mut body, self.service.body_timeout).await? {
             let end = chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let (complete_lines, partial_line) = chunk.split_at(end);

@@ -19,8 +19,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::activity::{ConnectionGuard, Connections, Limits};
+use super::body::Inbound;
 use super::descriptors;
-use super::inbound::Inbound;
 use super::service::Service;
 use super::tracked_socket::TrackedSocket;
 use crate::clock::{Clock, TICK};

@@ -6,7 +6,9 @@ use hyper::{StatusCode, Uri};
 use piccolo_schema::kv::{Op, Scan};
 use serde::Serialize;
 
-use super::body::{SMALL_BYTES_MAX, problem_from_answer, problem_from_failure, with_permit};
+use super::admission::with_permit;
+use super::body::SMALL_BYTES_MAX;
+use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use crate::clock::stopwatch;
 use crate::http::envelope::{Text, json};
@@ -88,7 +90,7 @@ impl Service {
         if bytes as u64 <= SMALL_BYTES_MAX {
             return Ok(whole(StatusCode::OK, "application/json", json(&page)));
         }
-        let permit = self.acquire_body_permit().await?;
+        let permit = self.admission.acquire_body_permit().await?;
         Ok(whole(StatusCode::OK, "application/json", with_permit(json(&page), permit)))
     }
 

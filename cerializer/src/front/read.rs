@@ -7,9 +7,9 @@ use hyper::{Method, Request};
 use piccolo_schema::kv::{GetKind, Op};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::body::{
-    SMALL_BYTES_MAX, WHOLE_BYTES_MAX, problem_from_answer, problem_from_failure, with_permit,
-};
+use super::admission::with_permit;
+use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::errors::{problem_from_answer, problem_from_failure};
 use super::representation::Representation;
 use super::service::Service;
 use crate::http::condition::Conditions;
@@ -118,7 +118,7 @@ impl Service {
         }
         let (first, last) = (part.start.to_string(), (part.end - 1).to_string());
         let commands = Commands::of(&[b"GETRANGE", key.name, first.as_bytes(), last.as_bytes()]);
-        let mut reservation = self.budget.reservation();
+        let mut reservation = self.admission.reservation();
         let reply = self.execute(key, &commands, &mut reservation).await.ok()?;
         let reply = reservation.attach_to(reply);
         let Token::Bulk(bytes) = resp::tokens(&reply).next()? else { return None };
@@ -170,7 +170,7 @@ impl Service {
             None if envelope::bytes_max(&read_request.key.name, &value, meta) as u64
                 > SMALL_BYTES_MAX =>
             {
-                Some(self.acquire_body_permit().await?)
+                Some(self.admission.acquire_body_permit().await?)
             }
             permit => permit,
         };

@@ -1,20 +1,17 @@
-//! Dispatches each request to its handler, and holds the limits that the handlers share.
+//! Dispatches each request to its handler.
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Body as _;
 use hyper::{Method, Request, StatusCode, Uri};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::access::Access;
 use super::activity::Connections;
-use super::body::next_chunk;
-use super::budget::Budget;
-use super::inbound::Inbound;
+use super::admission::Admission;
+use super::body::{Inbound, next_chunk};
 use super::metrics::Metrics;
 use super::watch::feeds::Feeds;
 use crate::clock::stopwatch;
@@ -26,12 +23,6 @@ use crate::http::upstash::Shape;
 use crate::http::{cors, head, host, openapi, query};
 use crate::upstream::cluster::Cluster;
 
-/// Maximum concurrent imports and exports; each may hold a wave in memory.
-const BULKS_MAX: usize = 16;
-
-/// Maximum weight of a wave. With the longest values that share a frame, its answers are 8 MiB.
-const WAVE_WEIGHT_MAX: usize = 128;
-
 /// The state that all request handlers share.
 #[derive(Debug)]
 pub struct Service {
@@ -39,17 +30,11 @@ pub struct Service {
     pub(super) body_bytes_max: u64,
     pub(super) body_timeout: Duration,
     pub(super) node_timeout: Duration,
-    pub(super) budget: Budget,
-    /// Limits the total weight of waves in flight to half of a connection's capacity, which leaves
-    /// the other half for single requests.
-    pub(super) waves: Semaphore,
-    pub(super) wave_weight_max: usize,
+    pub(super) admission: Admission,
     pub(super) feeds: Rc<Feeds>,
-    bulks: Arc<Semaphore>,
     connections: Rc<Connections>,
     access: Access,
     metrics: Metrics,
-    bodies: Arc<Semaphore>,
     stopping: Cell<bool>,
 }
 
@@ -64,22 +49,17 @@ impl Service {
         cluster: Rc<Cluster>,
         connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
-        let waves_weight = config.requests_max.div_ceil(2) as usize;
         let metrics = Metrics::new()?;
         Ok(Rc::new(Self {
             cluster,
             body_bytes_max: config.body_bytes_max,
             body_timeout: config.body_timeout,
             node_timeout: config.node_timeout,
-            budget: Budget::new(),
-            waves: Semaphore::new(waves_weight),
-            wave_weight_max: WAVE_WEIGHT_MAX.min(waves_weight),
-            bulks: Arc::new(Semaphore::new(BULKS_MAX)),
+            admission: Admission::of(config),
             connections,
             access: Access::of(config),
             feeds: Feeds::new(config, metrics.watch.clone()),
             metrics,
-            bodies: Arc::new(Semaphore::new(config.bodies_max as usize)),
             stopping: Cell::new(false),
         }))
     }
@@ -184,7 +164,7 @@ impl Service {
         body: &mut Inbound,
         max: usize,
     ) -> Result<Bytes, Problem> {
-        let (mut text, mut reservation) = (Vec::new(), self.budget.reservation());
+        let (mut text, mut reservation) = (Vec::new(), self.admission.reservation());
         while body.size_hint().lower().saturating_add(text.len() as u64) <= max as u64 {
             let Some(chunk) = next_chunk(body, self.body_timeout).await? else {
                 return Ok(reservation.attach_to(text));
@@ -193,22 +173,6 @@ impl Service {
             text.extend_from_slice(&chunk);
         }
         Err(Problem::new(Kind::BodyTooLarge, format!("the body exceeds the limit of {max} bytes")))
-    }
-
-    /// A permit for one more import or export.
-    pub(super) fn try_bulk_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let busy =
-            |_| Problem::new(Kind::Busy, format!("{BULKS_MAX} imports and exports are running"));
-        Arc::clone(&self.bulks).try_acquire_owned().map_err(busy)
-    }
-
-    /// Waits for a permit for one more large body (`--bodies-max`).
-    pub(super) async fn acquire_body_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let permit = Arc::clone(&self.bodies).acquire_owned();
-        match tokio::time::timeout(self.body_timeout, permit).await {
-            Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Problem::new(Kind::Busy, "too many large bodies are in flight")),
-        }
     }
 }
 

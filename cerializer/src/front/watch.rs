@@ -16,7 +16,7 @@ use hyper::header::{ACCEPT, HeaderValue};
 use hyper::{Request, StatusCode};
 use tokio::sync::mpsc;
 
-use super::inbound::Inbound;
+use super::body::Inbound;
 use super::service::Service;
 use crate::http::problem::Problem;
 use crate::http::reply::{Body, Reply, whole};

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use piccolo_schema::kv::{Condition, GetKind, Op, Reason, Value};
-use tokio::sync::SemaphorePermit;
 
-use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX, problem_from_answer, problem_from_failure};
+use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use super::write::Source;
 use crate::http::operation::{Action, Operation};
@@ -79,7 +79,7 @@ impl Service {
             return Wave::uniform(&operations[..1], Box::pin(self.write_long_value(long)).await);
         }
         let (wave, weight) = self.first_wave(operations);
-        let _permit = match self.acquire_wave_permit(wave, weight).await {
+        let _permit = match self.admission.acquire_wave_permit(wave.len(), weight).await {
             Ok(permit) => permit,
             Err(busy) => return Wave::uniform(wave, Err(busy)),
         };
@@ -89,36 +89,19 @@ impl Service {
 
     /// The leading operations that form one wave, and their weight.
     fn first_wave<'a>(&self, operations: &'a [Operation<'a>]) -> (&'a [Operation<'a>], usize) {
-        let mut candidates = operations.iter().take(self.wave_weight_max);
+        let mut candidates = operations.iter().take(self.admission.wave_weight_max);
         let only_reads = candidates.all(|operation| matches!(operation.action, Action::Get));
         let (mut keys, mut total_weight) = (BTreeSet::new(), 0);
         for (at, next) in operations.iter().enumerate() {
             let value_bytes = if only_reads { 0 } else { next.value_bytes() };
             let weight = 1 + (next.key.len() + value_bytes) / WEIGHT_BYTES;
             let belongs = only_reads || !self.needs_own_wave(next) && keys.insert(&*next.key);
-            if at > 0 && (!belongs || total_weight + weight > self.wave_weight_max) {
+            if at > 0 && (!belongs || total_weight + weight > self.admission.wave_weight_max) {
                 return (&operations[..at], total_weight);
             }
             total_weight += weight;
         }
         (operations, total_weight)
-    }
-
-    /// Waits for wave capacity. A single operation skips the wait, as a GET does.
-    async fn acquire_wave_permit(
-        &self,
-        wave: &[Operation<'_>],
-        weight: usize,
-    ) -> Result<Option<SemaphorePermit<'_>>, Problem> {
-        if wave.len() == 1 {
-            return Ok(None);
-        }
-        let permit =
-            tokio::time::timeout(self.body_timeout, self.waves.acquire_many(weight as u32));
-        permit
-            .await
-            .map(Result::ok)
-            .map_err(|_| Problem::new(Kind::Busy, "too many batches are queued"))
     }
 
     fn needs_own_wave(&self, operation: &Operation<'_>) -> bool {
@@ -139,7 +122,7 @@ impl Service {
             }
         };
         check_value_bytes(bytes, self.body_bytes_max)?;
-        let _permit = self.acquire_body_permit().await?;
+        let _permit = self.admission.acquire_body_permit().await?;
         let set = put.set(Value::Behind(bytes as u32), *condition);
         self.upload(key, set, source).await
     }

@@ -7,11 +7,8 @@ use hyper::{Request, StatusCode};
 use piccolo_schema::kv::{Condition, Expiry, GetKind, Op, Reason, Set, Value};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::body::{
-    SMALL_BYTES_MAX, WHOLE_BYTES_MAX, collect, next_chunk, problem_from_answer,
-    problem_from_failure,
-};
-use super::inbound::Inbound;
+use super::body::{Inbound, SMALL_BYTES_MAX, WHOLE_BYTES_MAX, collect, next_chunk};
+use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use crate::http::condition::{Conditions, unchanged};
 use crate::http::long_value::LongValue;
@@ -71,7 +68,8 @@ impl Service {
         }
         let whole_max = WHOLE_BYTES_MAX.min(self.body_bytes_max);
         let collected =
-            collect(&mut body, whole_max, self.body_timeout, self.acquire_body_permit()).await?;
+            collect(&mut body, whole_max, self.body_timeout, self.admission.acquire_body_permit())
+                .await?;
         let Some((value, permit)) = collected else {
             if whole_max < WHOLE_BYTES_MAX {
                 let detail = format!("the body exceeds the limit of {whole_max} bytes");
@@ -189,7 +187,7 @@ impl Service {
         };
         let _permit = match permit {
             Some(permit) => permit,
-            None => self.acquire_body_permit().await?,
+            None => self.admission.acquire_body_permit().await?,
         };
         match self
             .upload(write_request.key.borrowed(), put.set(Value::Behind(bytes), condition), source)

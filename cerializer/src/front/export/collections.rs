@@ -4,8 +4,8 @@ use piccolo_schema::collection::{self, Chunk, PageCursor};
 
 use super::Export;
 use crate::clock::wall_ms;
-use crate::front::budget::Reservation;
-use crate::front::commands::check_replies;
+use crate::front::admission::Reservation;
+use crate::front::errors::check_replies;
 use crate::http::collection::{append_left_out, append_line};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query;
@@ -18,7 +18,7 @@ impl Export {
         let Some((mut chunk, mut walk)) = self.inspect(key).await? else { return Ok(()) };
         let service = std::rc::Rc::clone(&self.service);
         loop {
-            let mut reservation = service.budget.reservation();
+            let mut reservation = service.admission.reservation();
             let reply = self
                 .read(
                     key,
@@ -54,7 +54,7 @@ impl Export {
         let mut commands = Commands::of(&[b"TYPE", key]);
         commands.push(&[b"PEXPIRETIME", key]);
         commands.push(&[b"MEMORY".as_slice(), b"USAGE", key]);
-        let replies = self.read(key, &commands, &mut self.service.budget.reservation()).await?;
+        let replies = self.read(key, &commands, &mut self.service.admission.reservation()).await?;
         let tokens: Vec<_> = resp::tokens(&replies).collect();
         let [Token::Status(name), Token::Integer(expires_at_ms @ -1..), Token::Integer(bytes)] =
             tokens[..]

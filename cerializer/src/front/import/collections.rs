@@ -4,7 +4,7 @@ use piccolo_schema::collection::Chunk;
 
 use super::Import;
 use crate::clock::wall_ms;
-use crate::front::commands::check_replies;
+use crate::front::errors::check_replies;
 use crate::front::wave::check_value_bytes;
 use crate::http::collection::{LINE_BYTES_MAX, Line};
 use crate::http::problem::{Kind, Problem};
@@ -24,7 +24,7 @@ impl Import<'_> {
             return Err(Problem::new(Kind::BodyTooLarge, "the collection line exceeds 32 MiB"));
         }
         // Memory for the line's strings, and for the commands built from them.
-        let mut reservation = self.service.budget.reservation();
+        let mut reservation = self.service.admission.reservation();
         reservation.grow_to(2 * text.len())?;
         let line = Line::parse(text, wall_ms())?;
         let bytes_max = self.service.body_bytes_max;
@@ -93,7 +93,7 @@ impl Import<'_> {
     async fn run(&self, chunk: &Chunk<'_>, transaction: &Commands) -> Result<u64, Problem> {
         let (service, key) = (self.service, Key { database: self.database, name: chunk.key });
         let replies = check_replies(
-            service.execute(key, transaction, &mut service.budget.reservation()).await?,
+            service.execute(key, transaction, &mut service.admission.reservation()).await?,
         )?;
         let first = resp::tokens(&replies).nth(transaction.count);
         Ok(if let Some(Token::Integer(found)) = first { found as u64 } else { 0 })

@@ -1,0 +1,182 @@
+//! Admission control: the limits on concurrent work and on memory that all requests share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+use super::body::SMALL_BYTES_MAX;
+use crate::config::Config;
+use crate::http::problem::{Kind, Problem};
+
+/// Maximum length of one batch or pipeline, and of its response.
+pub(super) const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+
+/// The total budget: enough for the longest import line plus the longest batch.
+const BUDGET_BYTES: usize = 128 << 20;
+
+/// Maximum concurrent imports and exports; each may hold a wave in memory.
+const BULKS_MAX: usize = 16;
+
+/// Maximum weight of a wave. With the longest values that share a frame, its answers are 8 MiB.
+const WAVE_WEIGHT_MAX: usize = 128;
+
+/// The permits that a request needs before it may hold much memory or many node requests.
+#[derive(Debug)]
+pub(super) struct Admission {
+    pub(super) wave_weight_max: usize,
+    /// Limits the total weight of waves in flight to half of a connection's capacity, which leaves
+    /// the other half for single requests.
+    waves: Semaphore,
+    bodies: Arc<Semaphore>,
+    bulks: Arc<Semaphore>,
+    budget: Budget,
+    /// How long a request may wait for a permit.
+    timeout: Duration,
+}
+
+impl Admission {
+    pub(super) fn of(config: &Config) -> Self {
+        let waves_weight = config.requests_max.div_ceil(2) as usize;
+        Self {
+            wave_weight_max: WAVE_WEIGHT_MAX.min(waves_weight),
+            waves: Semaphore::new(waves_weight),
+            bodies: Arc::new(Semaphore::new(config.bodies_max as usize)),
+            bulks: Arc::new(Semaphore::new(BULKS_MAX)),
+            budget: Budget::new(),
+            timeout: config.body_timeout,
+        }
+    }
+
+    /// An empty reservation of the memory budget.
+    pub(super) fn reservation(&self) -> Reservation<'_> {
+        self.budget.reservation()
+    }
+
+    /// A permit for one more import or export.
+    pub(super) fn try_bulk_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let busy =
+            |_| Problem::new(Kind::Busy, format!("{BULKS_MAX} imports and exports are running"));
+        Arc::clone(&self.bulks).try_acquire_owned().map_err(busy)
+    }
+
+    /// Waits for a permit for one more large body (`--bodies-max`).
+    pub(super) async fn acquire_body_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let permit = Arc::clone(&self.bodies).acquire_owned();
+        match tokio::time::timeout(self.timeout, permit).await {
+            Ok(Ok(permit)) => Ok(permit),
+            _ => Err(Problem::new(Kind::Busy, "too many large bodies are in flight")),
+        }
+    }
+
+    /// Waits for capacity for a wave. A single operation skips the wait, as a GET does.
+    pub(super) async fn acquire_wave_permit(
+        &self,
+        operation_count: usize,
+        weight: usize,
+    ) -> Result<Option<SemaphorePermit<'_>>, Problem> {
+        if operation_count == 1 {
+            return Ok(None);
+        }
+        tokio::time::timeout(self.timeout, self.waves.acquire_many(weight as u32))
+            .await
+            .map(Result::ok)
+            .map_err(|_| Problem::new(Kind::Busy, "too many batches are queued"))
+    }
+}
+
+/// The memory budget for JSON that must be buffered: batches, commands, their responses, and import
+/// lines.
+#[derive(Debug)]
+struct Budget(Arc<Semaphore>);
+
+impl Budget {
+    fn new() -> Self {
+        Self(Arc::new(Semaphore::new(BUDGET_BYTES)))
+    }
+
+    fn reservation(&self) -> Reservation<'_> {
+        Reservation { budget: self, permit: None }
+    }
+}
+
+/// One buffer's part of the budget, which is released on drop.
+#[derive(Debug)]
+pub(super) struct Reservation<'a> {
+    budget: &'a Budget,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Reservation<'_> {
+    /// Grows the reservation to cover `bytes`; small buffers are free. It never waits, since
+    /// requests that each hold a part of the budget could deadlock.
+    #[inline]
+    pub(super) fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
+        let permit = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let missing = bytes.saturating_sub(SMALL_BYTES_MAX as usize + permit);
+        if missing == 0 { Ok(()) } else { self.acquire(missing) }
+    }
+
+    fn acquire(&mut self, missing: usize) -> Result<(), Problem> {
+        let more = Arc::clone(&self.budget.0).try_acquire_many_owned(missing as u32);
+        let more = more.map_err(|_| Problem::new(Kind::Busy, "no memory left for JSON: retry"))?;
+        match &mut self.permit {
+            Some(permit) => permit.merge(more),
+            None => self.permit = Some(more),
+        }
+        Ok(())
+    }
+
+    /// Wraps `text` so that it keeps this reservation until it is written and freed.
+    pub(super) fn attach_to(self, text: Vec<u8>) -> Bytes {
+        match self.permit {
+            Some(permit) => with_permit(text, permit),
+            None => text.into(),
+        }
+    }
+}
+
+/// Wraps `bytes` so that `permit` is released only when their memory is freed.
+pub(super) fn with_permit(bytes: Vec<u8>, permit: OwnedSemaphorePermit) -> Bytes {
+    struct BytesWithPermit {
+        bytes: Vec<u8>,
+        _permit: OwnedSemaphorePermit,
+    }
+    impl AsRef<[u8]> for BytesWithPermit {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    Bytes::from_owner(BytesWithPermit { bytes, _permit: permit })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permit_is_held_as_long_as_the_memory() {
+        let semaphore = Arc::new(Semaphore::new(1));
+        let permit = Arc::clone(&semaphore).try_acquire_owned().unwrap();
+        let bytes = with_permit(vec![b'x'; 10], permit);
+        let part = bytes.slice(3..5);
+        drop(bytes);
+        assert_eq!((&part[..], semaphore.available_permits()), (&b"xx"[..], 0));
+        drop(part);
+        assert_eq!(semaphore.available_permits(), 1);
+    }
+
+    #[test]
+    fn an_exhausted_budget_refuses_long_buffers_until_one_is_freed() {
+        let budget = Budget::new();
+        let mut first = budget.reservation();
+        first.grow_to(BUDGET_BYTES / 2).unwrap();
+        first.grow_to(BUDGET_BYTES).unwrap();
+        let text = first.attach_to(vec![0]);
+        assert_eq!(budget.reservation().grow_to(1 << 20).unwrap_err().kind, Kind::Busy);
+        assert_eq!(budget.reservation().grow_to(1 << 10), Ok(()));
+        drop(text);
+        assert_eq!(budget.reservation().grow_to(BUDGET_BYTES), Ok(()));
+    }
+}

@@ -1,0 +1,105 @@
+//! Maps a node's refusals, error replies and failures to problems.
+
+use piccolo_schema::kv::Reason;
+
+use crate::http::problem::{Kind, Problem};
+use crate::resp::{self, Token};
+use crate::upstream::answer::{Answer, Failure};
+
+/// The problem for an answer other than the expected one.
+pub(super) fn problem_from_answer(answer: Answer) -> Problem {
+    match answer {
+        Answer::Unmet(current) => Problem::version_mismatch(current),
+        Answer::Absent => Problem::no_such_key(),
+        Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
+        Answer::Refused { detail, .. } if detail.starts_with("WRONGTYPE") => {
+            let detail = "the key holds a hash, list, set, sorted set or stream: POST a command \
+                          to / or /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY]";
+            Problem::new(Kind::WrongType, detail)
+        }
+        Answer::Refused { reason, detail } => {
+            let kind = match reason {
+                Reason::Malformed => Kind::BadRequest,
+                Reason::TooLarge => Kind::BodyTooLarge,
+                Reason::OutOfMemory => Kind::OutOfMemory,
+                Reason::NotServed | Reason::Leaving => Kind::NotServed,
+                Reason::Busy => Kind::Busy,
+                Reason::WrongType => Kind::WrongType,
+                Reason::Unauthorised => Kind::BadGateway,
+            };
+            Problem::new(kind, detail)
+        }
+        other => {
+            Problem::new(Kind::BadGateway, format!("unexpected reply from the node: {other:?}"))
+        }
+    }
+}
+
+/// The problem for a request that got no answer.
+pub(super) fn problem_from_failure(failure: &Failure, is_write: bool) -> Problem {
+    if is_write && failure.may_have_happened() {
+        let detail = format!("the write may have been executed: read the key ({failure})");
+        return Problem::new(Kind::OutcomeUnknown, detail);
+    }
+    let kind = match failure {
+        Failure::Timeout => Kind::Timeout,
+        Failure::Full { .. } => Kind::Busy,
+        Failure::TooLong { what: "a value", .. } => Kind::BodyTooLarge,
+        Failure::TooLong { .. } => Kind::BadRequest,
+        Failure::Refused { reason: Reason::Leaving | Reason::Busy, .. } => Kind::NotServed,
+        Failure::Refused { .. } => Kind::BadGateway,
+        Failure::Connect(_) | Failure::Lost { .. } => Kind::NoNode,
+    };
+    Problem::new(kind, failure)
+}
+
+/// Returns `replies`, or the problem for the first error among them.
+pub(super) fn check_replies(replies: Vec<u8>) -> Result<Vec<u8>, Problem> {
+    let error = resp::tokens(&replies).find(|token| matches!(token, Token::Error(_)));
+    let Some(Token::Error(why)) = error else { return Ok(replies) };
+    let why = String::from_utf8_lossy(why);
+    let why = why.trim_start_matches("EXECABORT Transaction discarded because of: ");
+    let kind = match why.split(' ').next() {
+        Some("UNKNOWN") => Kind::OutcomeUnknown,
+        Some("CLUSTERDOWN" | "LOADING") => Kind::NotServed,
+        Some("BUSY" | "MISCONF") => Kind::Busy,
+        Some("OOM") => Kind::OutOfMemory,
+        _ => Kind::BadRequest,
+    };
+    Err(Problem::new(kind, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_write_can_have_an_unknown_outcome() {
+        let lost = |sent| Failure::Lost { sent, why: String::new() };
+        assert_eq!(problem_from_failure(&lost(true), true).kind, Kind::OutcomeUnknown);
+        assert_eq!(problem_from_failure(&Failure::Timeout, true).kind, Kind::OutcomeUnknown);
+        assert_eq!(problem_from_failure(&lost(false), true).kind, Kind::NoNode);
+        assert_eq!(problem_from_failure(&lost(true), false).kind, Kind::NoNode);
+        assert_eq!(problem_from_failure(&Failure::Timeout, false).kind, Kind::Timeout);
+        let unknown = problem_from_answer(Answer::Unknown("why".into()));
+        assert_eq!(unknown.kind, Kind::OutcomeUnknown);
+    }
+
+    #[test]
+    fn refusals_have_their_status() {
+        for (reason, status) in [
+            (Reason::Malformed, 400),
+            (Reason::TooLarge, 413),
+            (Reason::OutOfMemory, 507),
+            (Reason::NotServed, 503),
+            (Reason::Leaving, 503),
+            (Reason::Busy, 503),
+            (Reason::Unauthorised, 502),
+            (Reason::WrongType, 409),
+        ] {
+            let problem = problem_from_answer(Answer::Refused { reason, detail: String::new() });
+            assert_eq!(problem.kind.parts().1.as_u16(), status, "{reason:?}");
+        }
+        assert_eq!(problem_from_answer(Answer::Unmet(None)).kind, Kind::VersionMismatch);
+    }
+}
