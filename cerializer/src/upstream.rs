@@ -7,6 +7,7 @@
 //! * [`redis`]: RESP connections, for commands that the native protocol lacks.
 //! * [`lane`]: which of a node's shared connections a request uses.
 //! * [`node`]: one node's connections.
+//! * `routing`: the known nodes, and the leader of each slot.
 //! * [`cluster`]: request routing and failover.
 //! * [`batch`]: batches of requests, and their answers.
 
@@ -18,6 +19,7 @@ pub mod cluster;
 pub mod lane;
 pub mod node;
 pub mod redis;
+mod routing;
 pub mod socket;
 
 pub use crate::deprecated::upstream::*;

@@ -12,6 +12,7 @@ use super::answer::{Answer, Failure};
 use super::cluster::{Cluster, NODES_TRIED_MAX, is_read};
 use super::lane::Lane;
 use super::node::Node;
+use super::routing::is_among;
 use crate::key::Key;
 
 /// One request of a batch.
@@ -119,8 +120,4 @@ impl Cluster {
         self.update_suspicion(call.key(), answer);
         self.should_fail_over(answer, is_read(&call.op()))
     }
-}
-
-fn is_among(node: &Rc<Node>, nodes: &[Rc<Node>]) -> bool {
-    nodes.iter().any(|other| Rc::ptr_eq(other, node))
 }

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use piccolo_client::Ring;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::kv::{self, Op, Reason, Topology};
+use piccolo_schema::kv::{self, Op, Reason};
 use tokio::sync::Notify;
 
 use super::answer::{Answer, Failure};
@@ -17,6 +16,7 @@ use super::channel::Endpoint;
 use super::lane::Lane;
 use super::node::Node;
 use super::redis;
+use super::routing::{RoutingTable, is_among};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::key::Key;
@@ -34,55 +34,40 @@ pub(super) const NODES_TRIED_MAX: usize = 3;
 /// state, so a node that takes longer is hung.
 const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The known nodes and the cached topology.
+/// The cluster as a client sees it: routes requests, fails over, and keeps the topology fresh.
 #[derive(Debug)]
 pub struct Cluster {
     /// The pool of idle RESP connections.
     pub idle: redis::IdlePool,
-    password: Option<String>,
-    requests_max: usize,
-    node_timeout: Duration,
     clock: Clock,
-    seeds: Vec<String>,
-    routing: RefCell<Routing>,
+    routing: RefCell<RoutingTable>,
     /// Suspect slots: their last request stalled or was refused as not served.
     suspect_slots: RefCell<BTreeSet<Slot>>,
-    /// Round-robin counter for requests without a known leader.
-    round_robin: Cell<usize>,
     refresh_needed: Notify,
     /// When the topology was last received; `None` if the last refresh failed.
     refreshed_at: Cell<Option<u64>>,
     failures: RefCell<BTreeMap<&'static str, u64>>,
 }
 
-#[derive(Debug, Default)]
-struct Routing {
-    ring: Ring,
-    /// In the order of the ring's nodes; `None` for a node that the cluster reports as dead.
-    leaders: Vec<Option<Rc<Node>>>,
-    /// Members and seeds, by address.
-    by_address: BTreeMap<String, Rc<Node>>,
-}
-
 impl Cluster {
     /// Starts with the seeds of `config`; [`Cluster::refresh_topology`] discovers the other nodes.
     pub fn new(config: &Config, clock: Clock) -> Rc<Self> {
-        let cluster = Self {
-            idle: redis::IdlePool::default(),
+        let endpoint = Endpoint {
+            address: String::new(),
             password: config.node_password.clone(),
             requests_max: config.requests_max as usize,
             node_timeout: config.node_timeout,
+            clock: clock.clone(),
+        };
+        Rc::new(Self {
+            idle: redis::IdlePool::default(),
             clock,
-            seeds: config.nodes.clone(),
-            routing: RefCell::default(),
+            routing: RefCell::new(RoutingTable::new(config.nodes.clone(), endpoint)),
             suspect_slots: RefCell::default(),
-            round_robin: Cell::new(0),
             refresh_needed: Notify::new(),
             refreshed_at: Cell::new(None),
             failures: RefCell::default(),
-        };
-        cluster.apply_topology(&Topology::default());
-        Rc::new(cluster)
+        })
     }
 
     /// Sends a request to the leader of `key`, and fails over to other nodes. A write that may have
@@ -108,7 +93,7 @@ impl Cluster {
                 return answer;
             }
             node = self.pick_node(&tried);
-            if tried.iter().any(|other| Rc::ptr_eq(other, &node)) {
+            if is_among(&node, &tried) {
                 return answer;
             }
         }
@@ -151,9 +136,7 @@ impl Cluster {
             self.record_failure(&failure);
             tried.push(Rc::clone(&node));
             let next_node = self.pick_node(&tried);
-            if tried.len() >= NODES_TRIED_MAX
-                || tried.iter().any(|other| Rc::ptr_eq(other, &next_node))
-            {
+            if tried.len() >= NODES_TRIED_MAX || is_among(&next_node, &tried) {
                 return Err(failure);
             }
             node = next_node;
@@ -164,7 +147,7 @@ impl Cluster {
     pub async fn refresh_topology(self: Rc<Self>) {
         loop {
             if let Ok(Answer::Topology(topology)) = self.fetch_topology().await {
-                self.apply_topology(&topology);
+                self.routing.borrow_mut().apply_topology(&topology);
                 self.refreshed_at.set(Some(self.clock.millis()));
             } else {
                 self.refreshed_at.set(None);
@@ -184,7 +167,7 @@ impl Cluster {
         let mut tried = Vec::new();
         loop {
             let node = self.pick_node(&tried);
-            if tried.iter().any(|other| Rc::ptr_eq(other, &node)) {
+            if is_among(&node, &tried) {
                 return Err(Failure::Connect("no node answers".to_owned()));
             }
             let response = node.call(Lane::Led, Key::NONE, Slot::default(), Op::Topology);
@@ -195,7 +178,7 @@ impl Cluster {
             match response.unwrap_or(Err(Failure::Timeout)) {
                 Ok(answer @ Answer::Topology(_)) => return Ok(answer),
                 Ok(answer) => {
-                    tracing::warn!("{}: expected a topology, got {answer:?}", node.address())
+                    tracing::warn!("{}: expected a topology, got {answer:?}", node.address());
                 }
                 Err(failure) => self.record_failure(&failure),
             }
@@ -206,41 +189,31 @@ impl Cluster {
     /// Whether the topology is recent and at least one node is connected.
     pub fn is_ready(&self) -> bool {
         self.refreshed_at.get().is_some_and(|at| !self.clock.passed(at, REFRESH * 2))
-            && self.routing.borrow().by_address.values().any(|node| node.is_open())
+            && self.routing.borrow().nodes().any(|node| node.is_open())
     }
 
     /// The members of the last topology, each with the number of slots that it leads.
     pub fn members(&self) -> Vec<(kv::Node, usize)> {
-        let routing = self.routing.borrow();
-        let mut slots = vec![0; routing.ring.nodes().len()];
-        for slot in Slot::all() {
-            if let Some(count) = routing.ring.owner_at(slot).and_then(|index| slots.get_mut(index))
-            {
-                *count += 1;
-            }
-        }
-        routing.ring.nodes().iter().cloned().zip(slots).collect()
+        self.routing.borrow().members()
     }
 
     /// The addresses of all known nodes, seeds included.
     pub fn addresses(&self) -> Vec<String> {
-        self.routing.borrow().by_address.keys().cloned().collect()
+        self.routing.borrow().nodes().map(|node| node.address().to_owned()).collect()
     }
 
     /// Periodic check for stalled and timed-out requests.
     pub fn check(&self) {
         self.idle.check();
         let routing = self.routing.borrow();
-        for node in routing.by_address.values() {
+        for node in routing.nodes() {
             node.check(|slot| {
                 self.suspect_slots.borrow_mut().insert(slot);
             });
         }
         // A frozen or powered-off machine does not close its connections.
-        for node in routing.by_address.values().filter(|node| node.has_stalled_connections()) {
-            let is_dead =
-                |member: &kv::Node| member.client == node.address() && member.state == DEAD;
-            if routing.ring.nodes().iter().any(is_dead) {
+        for node in routing.nodes().filter(|node| node.has_stalled_connections()) {
+            if routing.is_dead(node) {
                 node.abandon_stalled();
             } else {
                 self.refresh_needed.notify_one();
@@ -250,8 +223,7 @@ impl Cluster {
 
     /// The number of open connections to nodes, except dedicated ones that are in use.
     pub fn connections(&self) -> usize {
-        let native: usize =
-            self.routing.borrow().by_address.values().map(|node| node.connections()).sum();
+        let native: usize = self.routing.borrow().nodes().map(|node| node.connections()).sum();
         native + self.idle.count()
     }
 
@@ -269,8 +241,7 @@ impl Cluster {
     /// The leader of `slot`, unless the cluster reports it as dead.
     #[inline]
     pub(super) fn leader(&self, slot: Slot) -> Option<Rc<Node>> {
-        let routing = self.routing.borrow();
-        routing.leaders.get(routing.ring.owner_at(slot)?)?.clone()
+        self.routing.borrow().leader(slot)
     }
 
     /// The lane for a request for `key` to a node that is its leader or not. A request without a
@@ -291,9 +262,7 @@ impl Cluster {
             Lane::Doubted
         } else if is_leader {
             Lane::Led
-        } else if !self.routing.borrow().ring.nodes().is_empty()
-            && self.leader(key.slot()).is_none()
-        {
+        } else if self.routing.borrow().has_topology() && self.leader(key.slot()).is_none() {
             Lane::Doubted
         } else {
             Lane::Forwarded
@@ -320,25 +289,8 @@ impl Cluster {
         }
     }
 
-    /// Picks an untried node round-robin, a connected one if possible. If all nodes were tried,
-    /// returns the first of `tried`.
     pub(super) fn pick_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {
-        let routing = self.routing.borrow();
-        let is_untried = |node: &&Rc<Node>| !tried.iter().any(|other| Rc::ptr_eq(other, node));
-        let nodes = || routing.by_address.values().filter(is_untried);
-        let cursor = self.round_robin.get();
-        self.round_robin.set(cursor.wrapping_add(1));
-        let open = nodes().filter(|node| node.is_open()).count();
-        let found = if open > 0 {
-            nodes().filter(|node| node.is_open()).nth(cursor % open)
-        } else {
-            nodes().nth(cursor % nodes().count().max(1))
-        };
-        match (found, tried.first()) {
-            (Some(node), _) => Rc::clone(node),
-            (None, Some(first)) => Rc::clone(first),
-            (None, None) => unreachable!("the configuration has at least one node"),
-        }
+        self.routing.borrow().pick_node(tried)
     }
 
     /// Whether to retry the request on another node. Also counts the failure, if there is one.
@@ -360,47 +312,7 @@ impl Cluster {
             }
         }
     }
-
-    /// Applies a topology. Nodes that are no longer in it are retired, except seeds.
-    fn apply_topology(&self, topology: &Topology) {
-        let mut routing = self.routing.borrow_mut();
-        let routing = &mut *routing;
-        if routing.ring.nodes() == topology.nodes && !routing.leaders.is_empty() {
-            routing.ring.learn(topology);
-            return;
-        }
-        routing.ring.learn(topology);
-        let mut before = std::mem::take(&mut routing.by_address);
-        let addresses: Vec<&String> = topology.nodes.iter().map(|node| &node.client).collect();
-        for address in addresses.iter().copied().chain(&self.seeds) {
-            let node = before.remove(address);
-            let node = node.or_else(|| routing.by_address.get(address).cloned());
-            let node = node.unwrap_or_else(|| Node::new(self.endpoint(address)));
-            routing.by_address.insert(address.clone(), node);
-        }
-        let leader = |node: &kv::Node| {
-            routing.by_address.get(&node.client).filter(|_| node.state != DEAD).cloned()
-        };
-        routing.leaders = topology.nodes.iter().map(leader).collect();
-        for node in before.values() {
-            tracing::info!("{} is no longer a member", node.address());
-            node.retire();
-        }
-    }
-
-    fn endpoint(&self, address: &str) -> Endpoint {
-        Endpoint {
-            address: address.to_owned(),
-            password: self.password.clone(),
-            requests_max: self.requests_max,
-            node_timeout: self.node_timeout,
-            clock: self.clock.clone(),
-        }
-    }
 }
-
-/// The topology's state of a member that does not answer the other members.
-const DEAD: &str = "dead";
 
 pub(super) fn is_read(op: &Op<'_>) -> bool {
     matches!(op, Op::Get(_) | Op::Scan(_) | Op::Topology)

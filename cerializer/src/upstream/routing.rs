@@ -1,0 +1,127 @@
+//! The routing table: the known nodes, and the leader of each slot in the last topology.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use piccolo_client::Ring;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::kv::{self, Topology};
+
+use super::channel::Endpoint;
+use super::node::Node;
+
+/// The topology's state of a member that does not answer the other members.
+const DEAD: &str = "dead";
+
+#[derive(Debug)]
+pub(super) struct RoutingTable {
+    seeds: Vec<String>,
+    /// The settings for a new node, except for the address.
+    endpoint: Endpoint,
+    ring: Ring,
+    /// In the order of the ring's nodes; `None` for a node that the cluster reports as dead.
+    leaders: Vec<Option<Rc<Node>>>,
+    /// Members and seeds, by address.
+    by_address: BTreeMap<String, Rc<Node>>,
+    /// Round-robin counter for requests without a known leader.
+    round_robin: Cell<usize>,
+}
+
+impl RoutingTable {
+    /// A table that knows only the seeds.
+    pub(super) fn new(seeds: Vec<String>, endpoint: Endpoint) -> Self {
+        let mut table = Self {
+            seeds,
+            endpoint,
+            ring: Ring::default(),
+            leaders: Vec::new(),
+            by_address: BTreeMap::new(),
+            round_robin: Cell::new(0),
+        };
+        table.apply_topology(&Topology::default());
+        table
+    }
+
+    pub(super) fn has_topology(&self) -> bool {
+        !self.ring.nodes().is_empty()
+    }
+
+    /// Members and seeds, ordered by address.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Rc<Node>> {
+        self.by_address.values()
+    }
+
+    /// The members, each with the number of slots that it leads.
+    pub(super) fn members(&self) -> Vec<(kv::Node, usize)> {
+        let mut slots = vec![0; self.ring.nodes().len()];
+        for slot in Slot::all() {
+            if let Some(count) = self.ring.owner_at(slot).and_then(|index| slots.get_mut(index)) {
+                *count += 1;
+            }
+        }
+        self.ring.nodes().iter().cloned().zip(slots).collect()
+    }
+
+    /// Whether the cluster reports `node` as dead.
+    pub(super) fn is_dead(&self, node: &Node) -> bool {
+        let members = self.ring.nodes();
+        members.iter().any(|member| member.client == node.address() && member.state == DEAD)
+    }
+
+    /// The leader of `slot`, unless the cluster reports it as dead.
+    #[inline]
+    pub(super) fn leader(&self, slot: Slot) -> Option<Rc<Node>> {
+        self.leaders.get(self.ring.owner_at(slot)?)?.clone()
+    }
+
+    /// Picks an untried node round-robin, a connected one if possible. If all nodes were tried,
+    /// returns the first of `tried`.
+    pub(super) fn pick_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {
+        let nodes = || self.nodes().filter(|node| !is_among(node, tried));
+        let cursor = self.round_robin.get();
+        self.round_robin.set(cursor.wrapping_add(1));
+        let open = nodes().filter(|node| node.is_open()).count();
+        let found = if open > 0 {
+            nodes().filter(|node| node.is_open()).nth(cursor % open)
+        } else {
+            nodes().nth(cursor % nodes().count().max(1))
+        };
+        match (found, tried.first()) {
+            (Some(node), _) => Rc::clone(node),
+            (None, Some(first)) => Rc::clone(first),
+            (None, None) => unreachable!("the configuration has at least one node"),
+        }
+    }
+
+    /// Applies a topology. Nodes that are no longer in it are retired, except seeds.
+    pub(super) fn apply_topology(&mut self, topology: &Topology) {
+        if self.ring.nodes() == topology.nodes && !self.leaders.is_empty() {
+            self.ring.learn(topology);
+            return;
+        }
+        self.ring.learn(topology);
+        let mut before = std::mem::take(&mut self.by_address);
+        let addresses: Vec<&String> = topology.nodes.iter().map(|node| &node.client).collect();
+        for address in addresses.iter().copied().chain(&self.seeds) {
+            let node = before.remove(address);
+            let node = node.or_else(|| self.by_address.get(address).cloned());
+            let node = node.unwrap_or_else(|| {
+                Node::new(Endpoint { address: address.clone(), ..self.endpoint.clone() })
+            });
+            self.by_address.insert(address.clone(), node);
+        }
+        let leader = |node: &kv::Node| {
+            self.by_address.get(&node.client).filter(|_| node.state != DEAD).cloned()
+        };
+        self.leaders = topology.nodes.iter().map(leader).collect();
+        for node in before.values() {
+            tracing::info!("{} is no longer a member", node.address());
+            node.retire();
+        }
+    }
+}
+
+pub(super) fn is_among(node: &Rc<Node>, nodes: &[Rc<Node>]) -> bool {
+    nodes.iter().any(|other| Rc::ptr_eq(other, node))
+}
