@@ -40,7 +40,9 @@ impl Service {
             problem_from_failure(&failure, false)
         };
         let permit = self.admission.acquire_body_permit().await?;
-        let (node, mut connection) = self.cluster.body_connection(key).await.map_err(failed)?;
+        // The cluster counts its own failures to connect.
+        let connected = self.cluster.body_connection(key).await;
+        let (node, mut connection) = connected.map_err(|why| problem_from_failure(&why, false))?;
         let answer = tokio::time::timeout(self.node_timeout, connection.get(key)).await;
         let mut entry = match answer.unwrap_or(Err(Failure::Timeout)).map_err(failed)? {
             Answer::Entry(entry) => entry,

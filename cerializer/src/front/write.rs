@@ -215,7 +215,9 @@ impl Service {
             self.cluster.record_failure(&failure);
             problem_from_failure(&failure, true)
         };
-        let (node, mut connection) = self.cluster.body_connection(key).await.map_err(failed)?;
+        // The cluster counts its own failures to connect.
+        let connected = self.cluster.body_connection(key).await;
+        let (node, mut connection) = connected.map_err(|why| problem_from_failure(&why, true))?;
         connection.begin(key, set, set.value.bytes() as u32).await.map_err(failed)?;
         if let Err(failure) = self.send_body(&mut source, &mut connection).await? {
             // A node that rejects the value sends the reason before it closes.

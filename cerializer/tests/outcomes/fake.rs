@@ -38,14 +38,20 @@ type Store = Arc<Mutex<(u64, BTreeMap<Vec<u8>, Stored>)>>;
 
 /// Starts a fake node on a free port of loopback; it lives as long as the process.
 pub(crate) fn start() -> SocketAddr {
+    start_limited(usize::MAX)
+}
+
+/// Like [`start`], but closes every connection after the first `connections_max` at once.
+pub(crate) fn start_limited(connections_max: usize) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let store = Store::default();
     std::thread::spawn(move || {
-        for stream in listener.incoming() {
+        for stream in listener.incoming().take(connections_max) {
             let store = Arc::clone(&store);
             std::thread::spawn(move || drop(serve_connection(stream.unwrap(), address, &store)));
         }
+        listener.incoming().for_each(drop);
     });
     address
 }

@@ -93,6 +93,19 @@ fn each_refusal_of_a_node_has_its_own_status() {
 }
 
 #[test]
+fn a_failure_to_connect_for_a_long_value_is_counted_once() {
+    for (method, bytes) in [("PUT", 100_000), ("GET", 0)] {
+        let running = Running::start(fake::start_limited(1), &[]);
+        let path = format!("/v1/kv/{}", fake::STALLS);
+        assert_eq!(running.request(method, &path, "", &vec![b'x'; bytes]).0, 503);
+        let metrics = text(&running.request("GET", "/metrics", "", b"").2);
+        let errors = metrics.lines().filter(|line| line.starts_with("cerializer_upstream_errors"));
+        let counts = errors.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
+        assert_eq!(counts.sum::<u64>(), 1, "{method}: {metrics}");
+    }
+}
+
+#[test]
 fn a_stalled_request_body_gets_408_and_is_not_stored() {
     let running = Running::start(fake::start(), &["--body-timeout", "1"]);
     for length in [10, 100_000] {
