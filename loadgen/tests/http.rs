@@ -50,13 +50,14 @@ fn serve_connection(mut stream: &TcpStream, store: &Store) -> Option<()> {
         }
         let mut body = vec![0; length];
         input.read_exact(&mut body).ok()?;
-        let key = path.strip_prefix("/v1/kv/")?.split('?').next()?.to_owned();
-        let reply = act(&verb, &key, body, &mut *store.lock().ok()?);
+        let target = path.strip_prefix("/v1/kv/")?;
+        let reply = act(&verb, target, body, &mut *store.lock().ok()?);
         stream.write_all(&reply).ok()?;
     }
 }
 
-fn act(verb: &str, key: &str, body: Vec<u8>, keys: &mut BTreeMap<String, Vec<u8>>) -> Vec<u8> {
+fn act(verb: &str, target: &str, body: Vec<u8>, keys: &mut BTreeMap<String, Vec<u8>>) -> Vec<u8> {
+    let (key, query) = target.split_once('?').unwrap_or((target, ""));
     let empty = |status: &str| format!("HTTP/1.1 {status}\r\n\r\n").into_bytes();
     let missing = b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}".to_vec();
     match verb {
@@ -64,6 +65,12 @@ fn act(verb: &str, key: &str, body: Vec<u8>, keys: &mut BTreeMap<String, Vec<u8>
             b"HTTP/1.1 201 Created\r\nContent-Length: 0\r\n\r\n".to_vec()
         }
         "PUT" => empty("204 No Content"),
+        "POST" if query == "op=incr&by=1" => {
+            // The counter is the length of the value.
+            keys.entry(key.to_owned()).or_default().push(0);
+            let json = format!(r#"{{"status":200,"value":{}}}"#, keys[key].len());
+            format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{json}", json.len()).into_bytes()
+        }
         "DELETE" if keys.remove(key).is_some() => empty("204 No Content"),
         "GET" if keys.contains_key(key) => {
             let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", keys[key].len());
@@ -96,6 +103,15 @@ fn keys_are_put_and_read_over_keep_alive_connections() {
     let run = ["run", &url, "--keys", "500", "--ratio", "get=1,del=1", "--requests", "3000"];
     let report = json(&run);
     assert!(report["misses"].as_u64().unwrap() > 0 && report["errors"]["total"] == 0, "{report}");
+}
+
+#[test]
+fn counters_are_incremented() {
+    let store = Store::default();
+    let url = format!("http://{}", serve(Arc::clone(&store)));
+    let report = json(&["run", &url, "-c", "4", "--ratio", "incr=1", "--requests", "300"]);
+    assert_eq!((&report["operations"], &report["errors"]["total"]), (&300.into(), &0.into()));
+    assert_eq!(store.lock().unwrap().values().map(Vec::len).sum::<usize>(), 300);
 }
 
 #[test]

@@ -58,11 +58,6 @@ impl Plan {
     /// Says which option to change.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.key_formatters()?;
-        if self.target.kind == Kind::Http && self.mix.has(Op::Increment) {
-            return Err(
-                "loadgen does not support incr over HTTP: remove it from --ratio".to_owned()
-            );
-        }
         if self.threads > self.connections {
             return Err(format!(
                 "{} threads for {} connections: -c must be at least -t",
