@@ -1,8 +1,8 @@
 //! `loadgen`: measures key:value servers, and counts what they lose.
 //!
 //! Each of the `--threads` runs a Mio event loop. Every connection is a small state machine
-//! (`link`); a protocol encodes requests and decodes replies (`protocol`). Schedules, distributions
-//! and the register checks of `verify` do no I/O.
+//! (`link`) in its thread's `pool`; a `protocol` encodes requests and decodes replies. Schedules,
+//! distributions and the register checks of `verify` do no I/O.
 
 #![forbid(unsafe_code)]
 
@@ -12,10 +12,10 @@ mod clock;
 mod compare;
 mod cpu;
 mod error;
-mod events;
 mod keys;
 mod link;
 mod mix;
+mod pool;
 mod progress;
 mod protocol;
 mod redis_benchmark;

@@ -1,15 +1,15 @@
 //! One worker thread of a benchmark: its clients, their links, and its event loop.
 
 use mio::event::Event;
-use mio::{Events, Poll, Token};
+use mio::{Events, Token};
 
 use super::generator::RequestGenerator;
 use super::plan::{Length, Plan};
 use super::tally::{InFlight, Tally, Window};
 use super::timer::Timer;
 use crate::clock::{self, MILLISECOND, SECOND};
-use crate::events::{LinkOwner, wait};
-use crate::link::{Link, LinkError};
+use crate::link::LinkError;
+use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RETRY_AFTER};
 use crate::protocol::{Answer, Protocol};
 use crate::schedule::Schedule;
 use crate::slot_map::SlotMap;
@@ -20,13 +20,10 @@ use crate::target::Kind;
 pub(super) struct Worker<'a, P> {
     plan: &'a Plan,
     number: usize,
-    poll: Poll,
+    pool: LinkPool<P, InFlight>,
     timer: Timer,
-    links: Vec<Link<P, InFlight>>,
-    /// For each link, the index of its client.
-    owners: Vec<usize>,
-    clients: Vec<Client>,
-    slots: SlotMap,
+    /// Requests without an answer, for each client. A client has its own pipeline.
+    client_in_flight: Vec<u32>,
     generator: RequestGenerator,
     tally: Tally,
     window: Window,
@@ -41,12 +38,8 @@ pub(super) struct Worker<'a, P> {
     saturation: Saturation,
     /// Clients with scheduled requests to flush.
     dirty: Vec<usize>,
-    scratch: Vec<u8>,
-    redirected: Vec<(InFlight, Vec<u8>)>,
     /// When to reconnect, and which link.
     retries: Vec<(u64, usize)>,
-    /// The earliest time of the next slot map refresh.
-    next_refresh_at: u64,
 }
 
 /// Whether every client's pipeline is full.
@@ -56,30 +49,19 @@ enum Saturation {
     FreeSince(u64),
 }
 
-/// One simulated client with its own pipeline. In a cluster it has a link to each node.
-#[derive(Debug, Default)]
-struct Client {
-    /// Indexed like the nodes of the slot map.
-    links: Vec<Option<usize>>,
-    in_flight: u32,
-}
-
 impl<'a, P: Protocol> Worker<'a, P> {
     /// Creates the clients and waits until all their links are open.
     pub(super) fn connect(plan: &'a Plan, number: usize, slots: SlotMap) -> Result<Self, String> {
-        let poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
-        let timer = Timer::new(poll.registry(), TIMER).map_err(|error| format!("{error}"))?;
         let share = (plan.connections + number) / plan.threads;
+        let pool = LinkPool::new(share, slots, plan.setup.clone())?;
+        let timer = Timer::new(pool.registry(), TIMER).map_err(|error| error.to_string())?;
         let window = Window { start: u64::MAX, end: u64::MAX };
         let mut worker = Self {
             plan,
             number,
-            poll,
+            pool,
             timer,
-            links: Vec::new(),
-            owners: Vec::new(),
-            clients: (0..share).map(|_| Client::default()).collect(),
-            slots,
+            client_in_flight: vec![0; share],
             generator: RequestGenerator::new(plan, number)?,
             tally: Tally::new(window, false),
             window,
@@ -89,13 +71,10 @@ impl<'a, P: Protocol> Worker<'a, P> {
             next_client: 0,
             saturation: Saturation::FreeSince(0),
             dirty: Vec::new(),
-            scratch: Vec::new(),
-            redirected: Vec::new(),
             retries: Vec::new(),
-            next_refresh_at: 0,
         };
         for client in 0..share {
-            for node in 0..worker.slots.nodes().len() {
+            for node in 0..worker.pool.slots.nodes().len() {
                 worker.link_of(client, node);
             }
         }
@@ -106,7 +85,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
     fn open_all(&mut self) -> Result<(), String> {
         let until = clock::now() + CONNECT_TIMEOUT;
         let mut events = Events::with_capacity(EVENTS_MAX);
-        while self.links.iter().any(|link| !link.is_open()) {
+        while self.pool.links.iter().any(|link| !link.is_open()) {
             let failed =
                 |what: &str| format!("cannot connect to {what}; is the target running there?");
             if !self.retries.is_empty() {
@@ -114,10 +93,10 @@ impl<'a, P: Protocol> Worker<'a, P> {
                 return Err(failed(self.tally.error.as_deref().unwrap_or("it")));
             }
             if clock::now() > until {
-                let address = self.links[0].address;
+                let address = self.pool.links[0].address;
                 return Err(failed(&format!("{address}: no answer within 10 s")));
             }
-            wait(&mut self.poll, &mut events, 100 * MILLISECOND)?;
+            self.pool.wait(&mut events, 100 * MILLISECOND)?;
             self.handle_events(link_events(&events))?;
         }
         Ok(())
@@ -146,7 +125,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
         loop {
             let now = clock::now();
             if !self.has_more_to_send(now) && self.in_flight == 0 {
-                let up = self.links.iter().filter(|link| link.is_open());
+                let up = self.pool.links.iter().filter(|link| link.is_open());
                 self.tally.open_connections = up.count() as u64;
                 break;
             }
@@ -158,11 +137,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
                 self.send_due(now)?;
             }
             self.reconnect(now)?;
-            wait(
-                &mut self.poll,
-                &mut events,
-                (window.end.saturating_sub(now)).clamp(1, 20 * MILLISECOND),
-            )?;
+            self.pool
+                .wait(&mut events, (window.end.saturating_sub(now)).clamp(1, 20 * MILLISECOND))?;
             let before = self.tally.answer_count;
             self.handle_events(link_events(&events))?;
             if self.tally.answer_count != before || self.in_flight == 0 {
@@ -189,13 +165,13 @@ impl<'a, P: Protocol> Worker<'a, P> {
     fn begin(&mut self) {
         if self.schedule.is_none() {
             let now = clock::now();
-            (0..self.clients.len()).for_each(|client| self.fill_pipeline(client, now));
+            (0..self.client_in_flight.len()).for_each(|client| self.fill_pipeline(client, now));
         }
-        (0..self.links.len()).for_each(|link| self.flush(link));
+        (0..self.pool.links.len()).for_each(|link| self.flush(link));
     }
 
     fn on_completed(&mut self, client: usize, count: u32, now: u64) {
-        self.clients[client].in_flight -= count;
+        self.client_in_flight[client] -= count;
         self.in_flight -= count as usize;
         if count > 0 && matches!(self.saturation, Saturation::Full) {
             self.saturation = Saturation::FreeSince(now);
@@ -204,9 +180,9 @@ impl<'a, P: Protocol> Worker<'a, P> {
 
     /// Resends the requests that were redirected with MOVED.
     fn follow_redirects(&mut self, client: usize) {
-        for (request, to) in std::mem::take(&mut self.redirected) {
+        for (request, to) in std::mem::take(&mut self.pool.redirected) {
             self.tally.moved += 1;
-            let node = self.slots.apply_moved(&to);
+            let node = self.pool.slots.apply_moved(&to);
             let text = || String::from_utf8_lossy(&to).into_owned();
             if node.is_none() || self.plan.target.kind != Kind::RespCluster {
                 let text = format!("MOVED {}; use resp+cluster:// for a cluster", text());
@@ -220,7 +196,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
 
     /// Closed loop: sends until the client's pipeline is full.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
-        while self.clients[client].in_flight < self.plan.pipeline && self.may_send(now) {
+        while self.client_in_flight[client] < self.plan.pipeline && self.may_send(now) {
             self.issue(client, now, now);
         }
     }
@@ -250,7 +226,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
             self.budget -= 1;
         }
         let (op, key) = self.generator.next();
-        self.clients[client].in_flight += 1;
+        self.client_in_flight[client] += 1;
         self.in_flight += 1;
         self.route(client, InFlight { due, sent, key, op });
     }
@@ -259,31 +235,25 @@ impl<'a, P: Protocol> Worker<'a, P> {
     #[inline]
     fn route(&mut self, client: usize, request: InFlight) {
         let node = match self.plan.target.kind {
-            Kind::RespCluster => self.slots.leader_of(self.generator.key(request.op, request.key)),
+            Kind::RespCluster => {
+                self.pool.slots.leader_of(self.generator.key(request.op, request.key))
+            }
             _ => 0,
         };
         let link = self.link_of(client, node);
-        self.links[link].enqueue(&self.generator.request(request.op, request.key), request);
+        self.pool.links[link].enqueue(&self.generator.request(request.op, request.key), request);
     }
 
     /// The client's link to a node, which is created on first use.
     #[inline]
     fn link_of(&mut self, client: usize, node: usize) -> usize {
-        match self.clients[client].links.get(node) {
-            Some(Some(link)) => *link,
-            _ => self.new_link(client, node),
-        }
+        self.pool.find(client, node).unwrap_or_else(|| self.new_link(client, node))
     }
 
     #[cold]
     fn new_link(&mut self, client: usize, node: usize) -> usize {
-        let link = self.links.len();
-        self.links.push(Link::new(self.slots.nodes()[node], P::new(&self.plan.setup)));
-        self.owners.push(client);
-        let links = &mut self.clients[client].links;
-        links.resize(links.len().max(node + 1), None);
-        links[node] = Some(link);
-        if let Err(error) = self.links[link].connect(self.poll.registry(), Token(link)) {
+        let link = self.pool.add(client, node);
+        if let Err(error) = self.pool.connect(link) {
             self.tally.keep_first_error(&error.to_string());
             self.retries.push((clock::now() + RETRY_AFTER, link));
         }
@@ -322,28 +292,26 @@ impl<'a, P: Protocol> Worker<'a, P> {
 
     /// The next client, round-robin, whose pipeline is not full.
     fn next_free_client(&mut self) -> Option<usize> {
-        let count = self.clients.len();
+        let count = self.client_in_flight.len();
         let has_capacity = self.in_flight < count * self.plan.pipeline as usize;
         let turns = (0..count).map(|step| (self.next_client + step) % count);
         let found = turns
             .filter(|_| has_capacity)
-            .find(|client| self.clients[*client].in_flight < self.plan.pipeline)?;
+            .find(|client| self.client_in_flight[*client] < self.plan.pipeline)?;
         self.next_client = (found + 1) % count;
         Some(found)
     }
 
     fn flush_client(&mut self, client: usize) {
-        for node in 0..self.clients[client].links.len() {
-            if let Some(link) = self.clients[client].links[node] {
-                self.flush(link);
-            }
+        if let Err(error) = self.pool.flush_client(client) {
+            self.tally.keep_first_error(&error.to_string());
         }
     }
 
     /// A write error is only recorded here; the next read finds the link broken.
     #[inline]
     fn flush(&mut self, link: usize) {
-        if let Err(error) = self.links[link].flush() {
+        if let Err(error) = self.pool.links[link].flush() {
             self.tally.keep_first_error(&error.to_string());
         }
     }
@@ -351,12 +319,12 @@ impl<'a, P: Protocol> Worker<'a, P> {
     fn reconnect(&mut self, now: u64) -> Result<(), String> {
         while let Some(at) = self.retries.iter().position(|(due, _)| *due <= now) {
             let (_, link) = self.retries.swap_remove(at);
-            if let Err(error) = self.links[link].connect(self.poll.registry(), Token(link)) {
+            if let Err(error) = self.pool.connect(link) {
                 self.on_broken(link, &error.into())?;
                 continue;
             }
             if self.schedule.is_none() {
-                self.fill_pipeline(self.owners[link], now);
+                self.fill_pipeline(self.pool.client_of(link), now);
             }
         }
         Ok(())
@@ -365,11 +333,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// Counts the requests that are still unanswered or unsent.
     fn finish(&mut self) {
         let now = clock::now();
-        let Self { links, tally, poll, .. } = self;
-        for link in links {
-            link.close(poll.registry(), &mut |request: InFlight, _| {
-                tally.record_timeout(&request, now);
-            });
+        for link in 0..self.pool.links.len() {
+            self.pool.close(link, |request, _| self.tally.record_timeout(&request, now));
         }
         if matches!(self.plan.length, Length::Requests(_)) {
             self.tally.unsent = self.budget;
@@ -383,8 +348,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
 
 impl<P: Protocol> LinkOwner for Worker<'_, P> {
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError> {
-        if !self.links[link].is_open() {
-            return self.links[link].on_writable();
+        if !self.pool.links[link].is_open() {
+            return self.pool.links[link].on_writable();
         }
         self.flush(link);
         Ok(())
@@ -392,25 +357,21 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
 
     /// Reads a link's answers, and refills its client's pipeline.
     fn on_readable(&mut self, link: usize) -> Result<(), LinkError> {
-        let Self { links, tally, scratch, redirected, .. } = self;
         let mut now = 0;
         let mut completed = 0;
-        let done = links[link].read(scratch, &mut |request: InFlight, answer| {
+        let done = self.pool.read(link, |request, answer| {
             // One clock reading for all answers of a read.
             if now == 0 {
                 now = clock::now();
             }
-            if let Answer::Moved(to) = answer {
-                redirected.push((request, to.to_vec()));
-                return;
-            }
             completed += 1;
-            tally.record(&request, answer, now);
+            self.tally.record(&request, answer, now);
         });
-        tally.flush_group(now);
-        let client = self.owners[link];
+        self.tally.flush_group(now);
+        let client = self.pool.client_of(link);
         self.on_completed(client, completed, now);
-        if !self.redirected.is_empty() {
+        if !self.pool.redirected.is_empty() {
+            now = clock::now();
             self.follow_redirects(client);
         }
         if self.schedule.is_none() && now > 0 {
@@ -423,30 +384,22 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
     /// Closes a broken link, and schedules its reconnect.
     #[cold]
     fn on_broken(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
-        let address = self.links[link].address;
+        let address = self.pool.links[link].address;
         if broken.is_permanent() {
             return Err(format!("{address}: {broken}"));
         }
         let now = clock::now();
         self.tally.disconnects += 1;
         self.tally.keep_first_error(&format!("{address}: {broken}"));
-        let Self { links, tally, poll, .. } = self;
         let mut completed = 0;
-        links[link].close(poll.registry(), &mut |request, answer| {
-            tally.record(&request, answer, now);
+        self.pool.close(link, |request, answer| {
+            self.tally.record(&request, answer, now);
             completed += 1;
         });
-        self.on_completed(self.owners[link], completed, now);
+        self.on_completed(self.pool.client_of(link), completed, now);
         self.retries.push((now + RETRY_AFTER, link));
-        if self.plan.target.kind == Kind::RespCluster && now >= self.next_refresh_at {
-            self.next_refresh_at = now + SECOND;
-            let nodes = self.slots.nodes().to_vec();
-            for other in nodes.into_iter().filter(|node| *node != address) {
-                // If no node answers, keep the old slot map and carry on with the other links.
-                if self.slots.refresh(other, &self.plan.setup).is_ok() {
-                    break;
-                }
-            }
+        if self.plan.target.kind == Kind::RespCluster {
+            self.pool.refresh_slot_map(address, now);
         }
         Ok(())
     }
@@ -459,9 +412,5 @@ fn link_events(events: &Events) -> impl Iterator<Item = &Event> {
 
 /// The timer's token. A link's token is its index.
 const TIMER: Token = Token(usize::MAX);
-/// Maximum events per poll; the others wait for the next.
-const EVENTS_MAX: usize = 1024;
 /// How long connecting may take, in nanoseconds.
 const CONNECT_TIMEOUT: u64 = 10 * SECOND;
-/// The delay before a link reconnects, in nanoseconds.
-const RETRY_AFTER: u64 = 100 * MILLISECOND;

@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mio::{Events, Poll, Token};
+use mio::Events;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::checker::{Access, Checker, InFlight};
 use super::findings::Findings;
 use crate::clock::{self, MILLISECOND, SECOND};
-use crate::events::{LinkOwner, wait};
-use crate::link::{Link, LinkError};
+use crate::link::LinkError;
+use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RETRY_AFTER};
 use crate::protocol::{Action, Answer, HandshakeSettings, Protocol, Request};
 use crate::slot_map::SlotMap;
 
@@ -44,21 +44,14 @@ pub(super) struct Plan {
 #[derive(Debug)]
 pub(super) struct Worker<P> {
     plan: Plan,
-    poll: Poll,
-    links: Vec<Link<P, InFlight>>,
-    /// For each link, its client and the earliest time to reconnect.
-    owners: Vec<usize>,
+    pool: LinkPool<P, InFlight>,
+    /// For each link, the earliest time to reconnect.
     reconnect_at: Vec<u64>,
     clients: Vec<Client>,
-    slots: SlotMap,
     checker: Checker,
     random: Xoshiro256PlusPlus,
-    scratch: Vec<u8>,
     value: Vec<u8>,
-    redirected: Vec<(InFlight, Vec<u8>)>,
     answers: u64,
-    /// The earliest time of the next slot map refresh.
-    next_refresh_at: u64,
     reading_back: bool,
 }
 
@@ -66,7 +59,6 @@ pub(super) struct Worker<P> {
 struct Client {
     /// The client's current target, unless requests are routed by slot.
     target: usize,
-    links: Vec<Option<usize>>,
     in_flight: usize,
     /// Keys that the client still has to read back.
     backlog: Vec<usize>,
@@ -84,23 +76,17 @@ impl Client {
 impl<P: Protocol> Worker<P> {
     /// Creates worker `number`, which has its own keys.
     pub(super) fn new(plan: Plan, number: usize) -> Result<Self, String> {
-        let poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
+        let pool = LinkPool::new(plan.clients, plan.slots.clone(), plan.setup.clone())?;
         let targets = plan.slots.nodes().len();
         let client = |at| Client { target: (at + number) % targets, ..Client::default() };
         Ok(Self {
-            poll,
-            links: Vec::new(),
-            owners: Vec::new(),
+            pool,
             reconnect_at: Vec::new(),
             clients: (0..plan.clients).map(client).collect(),
-            slots: plan.slots.clone(),
             checker: Checker::new(plan.nonce, (number as u64) << 32, plan.keys, plan.clients),
             random: Xoshiro256PlusPlus::seed_from_u64(plan.seed.wrapping_add(number as u64)),
-            scratch: Vec::new(),
             value: Vec::new(),
-            redirected: Vec::new(),
             answers: 0,
-            next_refresh_at: 0,
             reading_back: false,
             plan,
         })
@@ -141,7 +127,7 @@ impl<P: Protocol> Worker<P> {
     /// Assigns each key to as many readers as there are targets, plus two.
     fn assign_read_back_keys(&mut self) {
         let count = self.clients.len();
-        let readers = (self.slots.nodes().len() + 2).min(count);
+        let readers = (self.pool.slots.nodes().len() + 2).min(count);
         for key in 0..self.plan.keys as usize {
             for reader in 0..readers {
                 self.clients[(key + reader) % count].backlog.push(key);
@@ -154,7 +140,7 @@ impl<P: Protocol> Worker<P> {
         progress: &dyn Fn(u64),
         mut is_done: impl FnMut(&Self, u64) -> Result<bool, String>,
     ) -> Result<(), String> {
-        let mut events = Events::with_capacity(1024);
+        let mut events = Events::with_capacity(EVENTS_MAX);
         let mut next_tick = 0;
         loop {
             let now = clock::now();
@@ -166,15 +152,15 @@ impl<P: Protocol> Worker<P> {
                 self.tick(now)?;
                 progress(self.answers);
             }
-            wait(&mut self.poll, &mut events, TICK)?;
+            self.pool.wait(&mut events, TICK)?;
             self.handle_events(events.iter())?;
         }
     }
 
     /// Closes the connections that have timed out, and refills the clients' pipelines.
     fn tick(&mut self, now: u64) -> Result<(), String> {
-        for link in 0..self.links.len() {
-            let oldest = self.links[link].oldest();
+        for link in 0..self.pool.links.len() {
+            let oldest = self.pool.links[link].oldest();
             if oldest.is_some_and(|request| now > request.sent + self.plan.timeout) {
                 let late = std::io::Error::from(std::io::ErrorKind::TimedOut);
                 self.on_broken(link, &late.into())?;
@@ -190,9 +176,9 @@ impl<P: Protocol> Worker<P> {
 
     /// Resends the requests that were redirected with MOVED, and so were not executed.
     fn follow_redirects(&mut self, client: usize, from: SocketAddr) {
-        for (request, to) in std::mem::take(&mut self.redirected) {
+        for (request, to) in std::mem::take(&mut self.pool.redirected) {
             self.checker.findings.moved += 1;
-            let is_redirected = self.plan.clustered && self.slots.apply_moved(&to).is_some();
+            let is_redirected = self.plan.clustered && self.pool.slots.apply_moved(&to).is_some();
             let link =
                 is_redirected.then(|| self.link_for(client, request.key, clock::now())).flatten();
             if let Some(link) = link {
@@ -225,12 +211,8 @@ impl<P: Protocol> Worker<P> {
             self.clients[client].in_flight += 1;
             self.send(link, InFlight { key, kind, sent: now });
         }
-        for node in 0..self.clients[client].links.len() {
-            if let Some(link) = self.clients[client].links[node] {
-                // A write error is ignored here; the next read finds the link broken.
-                self.links[link].flush().unwrap_or_default();
-            }
-        }
+        // A write error is ignored here; the next read finds the link broken.
+        self.pool.flush_client(client).unwrap_or_default();
     }
 
     /// The client's next key: half the time, one that it writes.
@@ -260,67 +242,43 @@ impl<P: Protocol> Worker<P> {
                 Action::Set { value: &self.value, ttl: 0 }
             }
         };
-        self.links[link].enqueue(&Request { key, action }, request);
+        self.pool.links[link].enqueue(&Request { key, action }, request);
     }
 
     /// The client's link to the node for `key`; `None` while that link cannot be connected.
     fn link_for(&mut self, client: usize, key: usize, now: u64) -> Option<usize> {
         let node = if self.plan.clustered {
-            self.slots.leader_of(self.checker.key_name(key))
+            self.pool.slots.leader_of(self.checker.key_name(key))
         } else {
             self.clients[client].target
         };
-        let links = &mut self.clients[client].links;
-        links.resize(links.len().max(node + 1), None);
-        let link = links[node].unwrap_or_else(|| {
-            let link = self.links.len();
-            self.links.push(Link::new(self.slots.nodes()[node], P::new(&self.plan.setup)));
-            self.owners.push(client);
+        let link = self.pool.find(client, node).unwrap_or_else(|| {
             self.reconnect_at.push(0);
-            self.clients[client].links[node] = Some(link);
-            link
+            self.pool.add(client, node)
         });
-        if self.links[link].is_up() {
+        if self.pool.links[link].is_up() {
             return Some(link);
         }
         if now < self.reconnect_at[link] {
             return None;
         }
         self.reconnect_at[link] = now + RETRY_AFTER;
-        self.links[link].connect(self.poll.registry(), Token(link)).ok().map(|()| link)
-    }
-
-    /// Refreshes the slot map from a node other than `failed_node`, at most once per second.
-    fn refresh_slot_map(&mut self, failed_node: SocketAddr, now: u64) {
-        if now < self.next_refresh_at {
-            return;
-        }
-        self.next_refresh_at = now + SECOND;
-        let nodes = self.slots.nodes().to_vec();
-        for other in nodes.into_iter().filter(|node| *node != failed_node) {
-            if self.slots.refresh(other, &self.plan.setup).is_ok() {
-                break;
-            }
-        }
+        self.pool.connect(link).ok().map(|()| link)
     }
 }
 
 impl<P: Protocol> LinkOwner for Worker<P> {
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError> {
-        self.links[link].on_writable()
+        self.pool.links[link].on_writable()
     }
 
     fn on_readable(&mut self, link: usize) -> Result<(), LinkError> {
-        let client = self.owners[link];
-        let Self { links, checker, scratch, redirected, clients, reading_back, .. } = self;
-        let address = links[link].address;
+        let client = self.pool.client_of(link);
+        let Self { pool, checker, clients, reading_back, .. } = self;
+        let address = pool.links[link].address;
         let retry_keys = &mut clients[client].retry_keys;
         let mut completed = 0;
-        let done = links[link].read(scratch, &mut |request: InFlight, answer| {
-            if let Answer::Moved(to) = answer {
-                redirected.push((request, to.to_vec()));
-                return;
-            }
+        let done = pool.read(link, |request, answer| {
             completed += 1;
             if *reading_back && !matches!(answer, Answer::Value(_) | Answer::Absent) {
                 retry_keys.push(request.key);
@@ -338,13 +296,13 @@ impl<P: Protocol> LinkOwner for Worker<P> {
 
     /// Closes a broken link. Its writes in flight become unknown, and the client fails over.
     fn on_broken(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
-        let (address, client) = (self.links[link].address, self.owners[link]);
+        let (address, client) = (self.pool.links[link].address, self.pool.client_of(link));
         if broken.is_permanent() {
             return Err(format!("{address}: {broken}"));
         }
         let now = clock::now();
         let (was_open, in_flight) =
-            (self.links[link].is_open(), self.links[link].in_flight_count());
+            (self.pool.links[link].is_open(), self.pool.links[link].in_flight_count());
         let findings = &mut self.checker.findings;
         match (was_open, in_flight) {
             (true, 0) => findings.closed += 1,
@@ -354,8 +312,8 @@ impl<P: Protocol> LinkOwner for Worker<P> {
             }
             _ => findings.add_note(format!("{address}: {broken}")),
         }
-        let Self { links, checker, poll, clients, reading_back, .. } = self;
-        links[link].close(poll.registry(), &mut |request, answer| {
+        let Self { pool, checker, clients, reading_back, .. } = self;
+        pool.close(link, |request, answer| {
             if *reading_back {
                 clients[client].retry_keys.push(request.key);
             }
@@ -364,9 +322,9 @@ impl<P: Protocol> LinkOwner for Worker<P> {
         });
         self.reconnect_at[link] = now + RETRY_AFTER;
         if self.plan.clustered {
-            self.refresh_slot_map(address, now);
+            self.pool.refresh_slot_map(address, now);
         } else {
-            let targets = self.slots.nodes().len();
+            let targets = self.pool.slots.nodes().len();
             self.clients[client].target = (self.clients[client].target + 1) % targets;
         }
         Ok(())
@@ -375,8 +333,6 @@ impl<P: Protocol> LinkOwner for Worker<P> {
 
 /// The interval between timeout checks, in nanoseconds.
 const TICK: u64 = 20 * MILLISECOND;
-/// The delay before a link reconnects, in nanoseconds.
-const RETRY_AFTER: u64 = 100 * MILLISECOND;
 /// How long the first answer may take, in nanoseconds.
 const START_TIMEOUT: u64 = 10 * SECOND;
 /// How long reading everything back may take, in nanoseconds.

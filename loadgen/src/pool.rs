@@ -1,0 +1,157 @@
+//! The links of one worker thread, at most one per client and node, and their epoll events.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::{Events, Poll, Registry, Token};
+
+use crate::clock::{MILLISECOND, SECOND};
+use crate::link::{Link, LinkError};
+use crate::protocol::{Answer, HandshakeSettings, Protocol};
+use crate::slot_map::SlotMap;
+
+/// The delay before a link reconnects, in nanoseconds.
+pub(crate) const RETRY_AFTER: u64 = 100 * MILLISECOND;
+/// Maximum events per poll; the others wait for the next.
+pub(crate) const EVENTS_MAX: usize = 1024;
+
+/// A worker's links and the slot map that routes to them. `F` is the context of a request.
+#[derive(Debug)]
+pub(crate) struct LinkPool<P, F> {
+    pub(crate) links: Vec<Link<P, F>>,
+    pub(crate) slots: SlotMap,
+    /// Requests that got MOVED, each with the `SLOT HOST:PORT`, for the worker to resend.
+    pub(crate) redirected: Vec<(F, Vec<u8>)>,
+    /// For each link, its client.
+    owners: Vec<usize>,
+    /// For each client, its links, indexed like the nodes of the slot map.
+    by_client: Vec<Vec<Option<usize>>>,
+    poll: Poll,
+    setup: HandshakeSettings,
+    scratch: Vec<u8>,
+    /// The earliest time of the next slot map refresh.
+    next_refresh_at: u64,
+}
+
+impl<P: Protocol, F> LinkPool<P, F> {
+    pub(crate) fn new(
+        clients: usize,
+        slots: SlotMap,
+        setup: HandshakeSettings,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            links: Vec::new(),
+            slots,
+            redirected: Vec::new(),
+            owners: Vec::new(),
+            by_client: vec![Vec::new(); clients],
+            poll: Poll::new().map_err(|error| format!("epoll: {error}"))?,
+            setup,
+            scratch: Vec::new(),
+            next_refresh_at: 0,
+        })
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    /// The client's link to a node, if it has one.
+    #[inline]
+    pub(crate) fn find(&self, client: usize, node: usize) -> Option<usize> {
+        *self.by_client[client].get(node)?
+    }
+
+    /// Creates the client's link to a node, without connecting it.
+    pub(crate) fn add(&mut self, client: usize, node: usize) -> usize {
+        let link = self.links.len();
+        self.links.push(Link::new(self.slots.nodes()[node], P::new(&self.setup)));
+        self.owners.push(client);
+        let links = &mut self.by_client[client];
+        links.resize(links.len().max(node + 1), None);
+        links[node] = Some(link);
+        link
+    }
+
+    pub(crate) fn client_of(&self, link: usize) -> usize {
+        self.owners[link]
+    }
+
+    pub(crate) fn connect(&mut self, link: usize) -> io::Result<()> {
+        self.links[link].connect(self.poll.registry(), Token(link))
+    }
+
+    /// Flushes all links of `client`, and returns the first error.
+    pub(crate) fn flush_client(&mut self, client: usize) -> Result<(), LinkError> {
+        let links = self.by_client[client].iter().flatten();
+        links.map(|link| self.links[*link].flush()).fold(Ok(()), Result::and)
+    }
+
+    /// Reads a link's answers. Redirects go to [`Self::redirected`], all others to `sink`.
+    #[inline]
+    pub(crate) fn read(
+        &mut self,
+        link: usize,
+        mut sink: impl FnMut(F, Answer<'_>),
+    ) -> Result<(), LinkError> {
+        self.links[link].read(&mut self.scratch, &mut |request, answer| match answer {
+            Answer::Moved(to) => self.redirected.push((request, to.to_vec())),
+            _ => sink(request, answer),
+        })
+    }
+
+    /// As [`Link::close`].
+    pub(crate) fn close(&mut self, link: usize, mut sink: impl FnMut(F, Answer<'_>)) {
+        self.links[link].close(self.poll.registry(), &mut sink);
+    }
+
+    /// Refreshes the slot map from a node other than `failed_node`, at most once per second. If no
+    /// node answers, the old map stays.
+    pub(crate) fn refresh_slot_map(&mut self, failed_node: SocketAddr, now: u64) {
+        if now < self.next_refresh_at {
+            return;
+        }
+        self.next_refresh_at = now + SECOND;
+        let nodes = self.slots.nodes().to_vec();
+        for other in nodes.into_iter().filter(|node| *node != failed_node) {
+            if self.slots.refresh(other, &self.setup).is_ok() {
+                break;
+            }
+        }
+    }
+
+    /// Waits for events for at most `nanos`; a signal interrupts the wait.
+    pub(crate) fn wait(&mut self, events: &mut Events, nanos: u64) -> Result<(), String> {
+        match self.poll.poll(events, Some(Duration::from_nanos(nanos))) {
+            Err(error) if error.kind() != ErrorKind::Interrupted => Err(format!("epoll: {error}")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A worker that owns links. A link's token is its index.
+pub(crate) trait LinkOwner {
+    /// The link is writable, possibly because it has just connected.
+    fn on_writable(&mut self, link: usize) -> Result<(), LinkError>;
+
+    /// The link has something to read, or was closed.
+    fn on_readable(&mut self, link: usize) -> Result<(), LinkError>;
+
+    /// The link has failed. Returning an error aborts the run.
+    fn on_broken(&mut self, link: usize, error: &LinkError) -> Result<(), String>;
+
+    /// Handles link events. Writability comes first, since it completes a pending connect.
+    fn handle_events<'a>(&mut self, events: impl Iterator<Item = &'a Event>) -> Result<(), String> {
+        for event in events {
+            let link = event.token().0;
+            let mut result = if event.is_writable() { self.on_writable(link) } else { Ok(()) };
+            if result.is_ok() && (event.is_readable() || event.is_read_closed()) {
+                result = self.on_readable(link);
+            }
+            result.or_else(|error| self.on_broken(link, &error))?;
+        }
+        Ok(())
+    }
+}
