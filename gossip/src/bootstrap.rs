@@ -13,12 +13,12 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
+use crate::gossip::join::common_versions;
+use crate::gossip::merge::Source;
 use crate::gossip::{Gossip, Phase};
-use crate::join::common_versions;
 use crate::member::Member;
-use crate::merge::Source;
-use crate::message::{Ballot, Body, Join};
-use crate::reject::Reject;
+use crate::protocol::message::{Ballot, Body, Join};
+use crate::protocol::reject::Reject;
 
 /// Maximum number of other bootstrap nodes remembered.
 pub(crate) const BOOTSTRAP_NODES_MAX: usize = 256;

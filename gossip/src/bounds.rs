@@ -5,13 +5,13 @@ use piccolo_schema::time::Moment;
 
 use crate::action::Action;
 use crate::bootstrap::BOOTSTRAP_NODES_MAX;
+use crate::failure_detector::probes::EXTRA_PINGS_MAX;
+use crate::gossip::merge::Source;
 use crate::indirect_probe::RELAYS_MAX;
 use crate::member::tests::{bootstrap_node, member, single_node_cluster};
 use crate::member::{Member, State};
-use crate::merge::Source;
-use crate::message::{Ballot, Join};
-use crate::name_conflict::NAME_CHECKS_MAX;
-use crate::probe::EXTRA_PINGS_MAX;
+use crate::name_checks::NAME_CHECKS_MAX;
+use crate::protocol::message::{Ballot, Join};
 
 #[test]
 fn relayed_and_extra_pings_drop_the_oldest_at_the_limit() {

@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::time::Moment;
 
-use crate::auth::AuthFault;
 use crate::gossip::{Gossip, Phase};
-use crate::message::Message;
-use crate::reject::Reject;
+use crate::protocol::auth::AuthFault;
+use crate::protocol::message::Message;
+use crate::protocol::reject::Reject;
 
 impl Gossip {
     /// Checks a message's sequence number against the sender's replay window.

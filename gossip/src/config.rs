@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use piccolo_schema::limits::DATAGRAM_BYTES_MAX;
 
-use crate::wire::ACCUSERS_MAX;
+use crate::protocol::wire::ACCUSERS_MAX;
 
 /// Timeouts and limits. [`Config::default`] suits a local network; [`Config::check`] validates
 /// changed values.

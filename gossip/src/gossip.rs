@@ -1,5 +1,14 @@
 //! The gossip state machine: its state, its inputs and its outputs.
 
+pub(crate) mod anti_entropy;
+pub(crate) mod dispatch;
+pub(crate) mod dissemination;
+pub(crate) mod heartbeat;
+pub(crate) mod join;
+pub(crate) mod leave;
+pub(crate) mod merge;
+pub(crate) mod rejoin;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,26 +19,26 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use crate::action::{Action, Event, Fatal};
-use crate::auth::{Authenticator, Keys};
 use crate::bootstrap::Bootstrap;
-use crate::cluster_choice::ClusterChoice;
-use crate::cluster_conflict::ClusterConflicts;
+use crate::cluster_conflicts::ClusterConflicts;
 use crate::config::{Config, ConfigError};
-use crate::dissemination::Rumors;
-use crate::local_health::LocalHealth;
+use crate::failure_detector::local_health::LocalHealth;
+use crate::failure_detector::probes::Probing;
+use crate::failure_detector::refutation_times::RefutationTimes;
+use crate::failure_detector::suspicions::Suspicions;
+use crate::gossip::dissemination::Rumors;
+use crate::join_state::ClusterChoice;
 use crate::member::{Member, State, check_name, check_zone, is_reachable};
-use crate::message::{Body, Message};
-use crate::name_conflict::NameChecks;
-use crate::probe::Probing;
-use crate::refutation_times::RefutationTimes;
-use crate::reject::Reject;
-use crate::report::Report;
+use crate::name_checks::NameChecks;
+use crate::protocol::auth::{Authenticator, Keys};
+use crate::protocol::message::{Body, Message};
+use crate::protocol::reject::Reject;
+use crate::protocol::report::Report;
+use crate::protocol::wire;
 use crate::roster::Rejoin;
 use crate::stats::Stats;
-use crate::suspicion::Suspicions;
 use crate::table::Table;
 use crate::timers::{Timer, Timers};
-use crate::wire;
 
 /// This node's own metadata, fixed while the process runs.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,7 +7,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use crate::gossip::Gossip;
-use crate::message::Body;
+use crate::protocol::message::Body;
 use crate::timers::Timer;
 
 /// Maximum number of relayed pings that await an ack. The oldest is dropped first.

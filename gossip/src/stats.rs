@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::auth::AuthFault;
-use crate::reject::Reject;
+use crate::protocol::auth::AuthFault;
+use crate::protocol::reject::Reject;
 
 /// This node's gossip counters since its start. They only increase, except for `local_health`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

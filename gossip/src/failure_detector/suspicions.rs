@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 use crate::config::Config;
 use crate::gossip::Gossip;
 use crate::member::{Member, State};
-use crate::message::Body;
+use crate::protocol::message::Body;
 
 /// The suspects by name.
 #[derive(Clone, Debug, Default)]

@@ -10,7 +10,7 @@ use rand::RngExt;
 use crate::config::Config;
 use crate::gossip::Gossip;
 use crate::member::{Member, State};
-use crate::message::Body;
+use crate::protocol::message::Body;
 use crate::table::{RANGES, range};
 use crate::timers::Timer;
 

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use crate::gossip::heartbeat::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
+use crate::gossip::join::sender_update;
+use crate::gossip::merge::Source;
 use crate::gossip::{Gossip, Phase};
-use crate::heartbeat::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
-use crate::join::sender_update;
 use crate::member::State;
-use crate::merge::Source;
-use crate::message::{Body, Message};
-use crate::reject::{Malformed, Reject};
+use crate::protocol::message::{Body, Message};
+use crate::protocol::reject::{Malformed, Reject};
 
 impl Gossip {
     pub(crate) fn dispatch(
@@ -238,13 +238,12 @@ impl Gossip {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::ids::ClusterId;
-
     use super::*;
     use crate::member::Member;
     use crate::member::tests::{bootstrap_node, member, single_node_cluster};
-    use crate::message::{Join, Refusal};
-    use crate::wire::encode_fitting;
+    use crate::protocol::message::{Join, Refusal};
+    use crate::protocol::wire::encode_fitting;
+    use piccolo_schema::ids::ClusterId;
 
     /// Such a message carries updates too, and the updates of a rejected message must not apply.
     #[test]

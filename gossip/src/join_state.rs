@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 use crate::action::{Event, Fatal};
 use crate::gossip::{Gossip, Phase};
 use crate::member::{Member, State};
-use crate::message::Body;
+use crate::protocol::message::Body;
 use crate::timers::Timer;
 
 /// `create_wait` divided by this is the time in which other seeds may advertise another cluster.

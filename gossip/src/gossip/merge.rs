@@ -9,7 +9,7 @@ use piccolo_schema::time::Moment;
 use crate::action::{Event, Fatal};
 use crate::gossip::Gossip;
 use crate::member::{Member, State};
-use crate::message::Body;
+use crate::protocol::message::Body;
 use crate::timers::Timer;
 
 /// How an update arrived.

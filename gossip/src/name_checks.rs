@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 
 use crate::gossip::Gossip;
 use crate::member::{Member, State};
-use crate::message::Refusal;
+use crate::protocol::message::Refusal;
 use crate::timers::Timer;
 
 /// Maximum number of concurrent checks. Further newcomers have to retry.

@@ -8,11 +8,11 @@ use piccolo_schema::time::Moment;
 use rand::seq::SliceRandom;
 
 use crate::action::{Event, Fatal};
+use crate::gossip::merge::Source;
 use crate::gossip::{Gossip, Phase};
 use crate::member::{Member, State};
-use crate::merge::Source;
-use crate::message::{Body, Refusal};
-use crate::reject::Reject;
+use crate::protocol::message::{Body, Refusal};
+use crate::protocol::reject::Reject;
 use crate::timers::Timer;
 
 /// Maximum number of seeds and bootstrap nodes contacted in one join attempt.

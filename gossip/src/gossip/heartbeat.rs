@@ -15,8 +15,8 @@ use piccolo_schema::time::Moment;
 use crate::Report;
 use crate::action::Event;
 use crate::gossip::Gossip;
-use crate::message::{Body, Message};
-use crate::reject::Reject;
+use crate::protocol::message::{Body, Message};
+use crate::protocol::reject::Reject;
 
 /// A heartbeat between two members: a request, a reply, or both.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -120,10 +120,10 @@ pub(crate) const fn id_prefix(id: u128) -> u64 {
 mod tests {
     use super::*;
     use crate::action::Action;
+    use crate::gossip::merge::Source;
     use crate::member::Member;
     use crate::member::tests::{member, single_node_cluster};
-    use crate::merge::Source;
-    use crate::report::tests::full_report;
+    use crate::protocol::report::tests::full_report;
 
     const US: NodeId = NodeId(0xa << 120 | 1);
     const OTHER: NodeId = NodeId(0xb << 120 | 1);

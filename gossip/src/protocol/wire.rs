@@ -11,11 +11,11 @@ use piccolo_schema::peer_capnp::id;
 use piccolo_schema::time::Moment;
 
 use crate::TextFault;
-use crate::heartbeat::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
+use crate::gossip::heartbeat::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
 use crate::member::{Member, State, check_name, check_zone, is_reachable};
-use crate::message::{Ballot, Body, Join, Message, Refusal};
-use crate::reject::Malformed;
-use crate::report::Report;
+use crate::protocol::message::{Ballot, Body, Join, Message, Refusal};
+use crate::protocol::reject::Malformed;
+use crate::protocol::report::Report;
 use crate::table::RANGES;
 
 /// Maximum number of updates in a datagram: more of the shortest than 1400 bytes can hold.
@@ -468,13 +468,12 @@ impl From<capnp::NotInSchema> for Malformed {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
-
     use super::*;
-    use crate::auth::AUTH_BYTES;
     use crate::config::DATAGRAM_BYTES_MIN;
     use crate::member::tests::member;
-    use crate::report::tests::full_report;
+    use crate::protocol::auth::AUTH_BYTES;
+    use crate::protocol::report::tests::full_report;
+    use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
 
     fn message(body: Body, updates: Vec<Member>) -> Message {
         let (cluster, from, to) = (ClusterId(u128::MAX - 1), NodeId(7 << 100), NodeId(3));

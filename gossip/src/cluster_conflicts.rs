@@ -18,10 +18,10 @@ use piccolo_schema::time::Moment;
 
 use crate::action::{Event, Fatal};
 use crate::gossip::Gossip;
-use crate::join::sender_update;
+use crate::gossip::join::sender_update;
 use crate::member::{Member, State};
-use crate::message::{Body, Message};
-use crate::reject::Reject;
+use crate::protocol::message::{Body, Message};
+use crate::protocol::reject::Reject;
 
 /// What this node knows about other clusters.
 #[derive(Clone, Debug, Default)]

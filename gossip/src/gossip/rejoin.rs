@@ -11,8 +11,8 @@ use piccolo_schema::time::Moment;
 use crate::action::{Event, Fatal};
 use crate::gossip::{Gossip, Phase};
 use crate::member::{Member, State, UNKNOWN_PORT};
-use crate::message::{Body, Message, Refusal};
-use crate::report::Report;
+use crate::protocol::message::{Body, Message, Refusal};
+use crate::protocol::report::Report;
 use crate::roster::{Rejoin, Roster, RosterEntry, RosterStatus};
 use crate::timers::{Timer, Timers};
 

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::heartbeat::HeartbeatMessage;
+use crate::gossip::heartbeat::HeartbeatMessage;
 use crate::member::Member;
-use crate::report::Report;
+use crate::protocol::report::Report;
 use crate::table::RANGES;
 
 /// One datagram.

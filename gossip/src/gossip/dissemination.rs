@@ -10,7 +10,7 @@ use rand::seq::SliceRandom;
 
 use crate::gossip::Gossip;
 use crate::member::{Member, State};
-use crate::message::Body;
+use crate::protocol::message::Body;
 use crate::timers::Timer;
 
 /// Updates considered for one datagram: more than can fit.
@@ -201,9 +201,9 @@ impl Gossip {
 mod tests {
     use super::*;
     use crate::action::Action;
+    use crate::gossip::merge::Source;
     use crate::member::tests::{member, single_node_cluster};
-    use crate::merge::Source;
-    use crate::wire;
+    use crate::protocol::wire;
 
     /// A member that suspects us gets our refutation with the next message, however many nodes join
     /// in the meantime.

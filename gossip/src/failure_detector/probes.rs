@@ -12,7 +12,7 @@ use rand::{Rng, RngExt};
 use crate::gossip::Gossip;
 use crate::indirect_probe::Relays;
 use crate::member::State;
-use crate::message::Body;
+use crate::protocol::message::Body;
 use crate::timers::Timer;
 
 /// Maximum number of unacknowledged extra pings, sent outside the probe round. The oldest is
