@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::{HeartbeatQuery, Member, State};
+use crate::member::{Member, State};
+use crate::protocol::message::HeartbeatQuery;
 
 /// Work for the caller, to be done in the order returned.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,16 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::gossip::join::common_versions;
-use crate::gossip::merge::Source;
-use crate::gossip::{Gossip, Phase};
-use crate::member::Member;
-use crate::protocol::message::{Ballot, Body, Join};
-use crate::protocol::reject::Reject;
+use crate::member::{Member, common_versions};
+use crate::protocol::message::{Ballot, Join};
 
 /// Maximum number of other bootstrap nodes remembered.
 pub(crate) const BOOTSTRAP_NODES_MAX: usize = 256;
@@ -26,6 +23,8 @@ pub(crate) const BOOTSTRAP_NODES_MAX: usize = 256;
 /// This node's Paxos state, and the last known state of the other bootstrap nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bootstrap {
+    /// Number of nodes needed to bootstrap a cluster; zero if this node never takes part.
+    pub(crate) expect: u16,
     /// No lower ballot is accepted.
     promised: Ballot,
     /// The cluster id last accepted, and in which ballot.
@@ -36,7 +35,7 @@ pub(crate) struct Bootstrap {
     backoff_until: Moment,
     nodes: BTreeMap<String, BootstrapNode>,
     /// Addresses learned from other nodes' joins and contacted since the last join attempt.
-    pub(crate) contacted: BTreeSet<SocketAddr>,
+    contacted: BTreeSet<SocketAddr>,
 }
 
 /// Another node without a cluster.
@@ -55,14 +54,13 @@ impl BootstrapNode {
 }
 
 impl Bootstrap {
+    pub(crate) fn new(expect: u16) -> Self {
+        Self { expect, ..Self::default() }
+    }
+
     /// Builds a join with our Paxos state.
-    pub(crate) const fn join(
-        &self,
-        expect: u16,
-        is_reply: bool,
-        wanted_cluster: ClusterId,
-    ) -> Join {
-        let Self { promised, accepted, proposed, .. } = *self;
+    pub(crate) const fn join(&self, is_reply: bool, wanted_cluster: ClusterId) -> Join {
+        let Self { expect, promised, accepted, proposed, .. } = *self;
         Join { expect, is_reply, promised, accepted, proposed, wanted_cluster }
     }
 
@@ -73,7 +71,7 @@ impl Bootstrap {
 
     /// The names of the other nodes that take part.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.nodes.values().filter(|of| of.takes_part()).map(|of| of.member.name.as_str())
+        self.nodes.values().filter(|node| node.takes_part()).map(|node| node.member.name.as_str())
     }
 
     /// The other bootstrap nodes' updates about themselves.
@@ -82,7 +80,7 @@ impl Bootstrap {
     }
 
     /// The nodes that want to join `cluster`, or have not chosen a cluster.
-    fn candidates_for(&self, cluster: ClusterId) -> Vec<Member> {
+    pub(crate) fn candidates_for(&self, cluster: ClusterId) -> Vec<Member> {
         let nodes = self.nodes.values();
         let free = nodes.filter(|node| {
             !node.join.wanted_cluster.is_some() || node.join.wanted_cluster == cluster
@@ -90,23 +88,90 @@ impl Bootstrap {
         free.map(|node| node.member.clone()).collect()
     }
 
-    /// The other nodes that take part, and the quorum size.
-    fn acceptors(&self, expect: u16) -> (Vec<&BootstrapNode>, usize) {
-        let participants: Vec<_> = self.nodes.values().filter(|f| f.takes_part()).collect();
-        let most = participants.iter().map(|node| node.join.expect).max().unwrap_or(0);
-        (participants, usize::from(most.max(expect)))
+    /// Whether a node can be recorded: there is room for it, and no other node has its name.
+    pub(crate) fn can_record(&self, member: &Member) -> bool {
+        let Some(BootstrapNode { member: known, .. }) = self.nodes.get(&member.name) else {
+            return self.nodes.len() < BOOTSTRAP_NODES_MAX;
+        };
+        known.id == member.id || (known.peer == member.peer && known.generation < member.generation)
+    }
+
+    /// Records another node and the Paxos state in its latest join.
+    pub(crate) fn record(&mut self, now: Moment, member: Member, join: Join) {
+        self.nodes.insert(member.name.clone(), BootstrapNode { member, join, last_seen: now });
+    }
+
+    pub(crate) fn drop_silent_nodes(&mut self, now: Moment, silence: Duration) {
+        self.nodes.retain(|_, node| now.since(node.last_seen) < silence);
+    }
+
+    /// Notes a node that is listed in another node's join. Returns whether to contact it, which
+    /// happens once per join attempt while it is unknown.
+    pub(crate) fn note_listed(&mut self, listed: &Member) -> bool {
+        !self.nodes.contains_key(&listed.name)
+            && self.contacted.len() < BOOTSTRAP_NODES_MAX
+            && self.contacted.insert(listed.peer)
+    }
+
+    /// Starts a new join attempt, in which listed nodes are contacted again.
+    pub(crate) fn forget_contacted(&mut self) {
+        self.contacted.clear();
+    }
+
+    /// Whether a node that restarted with a roster is about to resume its cluster by itself.
+    pub(crate) fn knows_rejoining_node(&self) -> bool {
+        self.nodes.values().any(|node| node.join.expect == 0 && node.join.wanted_cluster.is_some())
+    }
+
+    /// Paxos phase 1: opens a ballot if enough nodes take part and this one has the lowest name.
+    pub(crate) fn open_ballot(&mut self, now: Moment, me: &Member) -> bool {
+        let (participants, needed) = self.acceptors();
+        let lowest = participants.iter().all(|node| node.member.name > me.name);
+        let open = self.promised.node == me.id;
+        let mut versions = participants.iter().map(|node| node.member.protocol);
+        let has_common_version = versions.try_fold(me.protocol, common_versions).is_some();
+        let ready = participants.len() + 1 >= needed && lowest && has_common_version;
+        if !ready || open || now < self.backoff_until {
+            return false;
+        }
+        let highest = participants.iter().map(|node| node.join.promised.round).max().unwrap_or(0);
+        let round = highest.max(self.promised.round).saturating_add(1);
+        self.promised = Ballot { round, node: me.id };
+        self.proposed = None;
+        true
+    }
+
+    /// Paxos phase 2: proposes a cluster id once a quorum has promised our ballot.
+    pub(crate) fn propose(&mut self, me: &Member, own_cluster: ClusterId) -> bool {
+        let ballot = self.promised;
+        if ballot.node != me.id || self.proposed.is_some() {
+            return false;
+        }
+        let (participants, needed) = self.acceptors();
+        let promised: Vec<_> =
+            participants.iter().filter(|node| node.join.promised == ballot).collect();
+        if promised.len() + 1 < needed {
+            return false;
+        }
+        let accepted = promised.iter().filter_map(|node| node.join.accepted);
+        let latest = accepted.chain(self.accepted).max_by_key(|(ballot, _)| *ballot);
+        let cluster = latest.map_or(own_cluster, |(_, cluster)| cluster);
+        self.proposed = Some(cluster);
+        self.accepted = Some((ballot, cluster));
+        true
     }
 
     /// The Paxos acceptor: promises the proposer's ballot and accepts its proposal, unless a higher
     /// ballot was promised. Returns whether anything changed.
-    fn promise_and_accept(
+    pub(crate) fn promise_and_accept(
         &mut self,
         now: Moment,
-        proposer: &BootstrapNode,
-        backoff: std::time::Duration,
+        proposer: NodeId,
+        join: &Join,
+        backoff: Duration,
     ) -> bool {
-        let ballot = proposer.join.promised;
-        if ballot.node != proposer.member.id || ballot < self.promised {
+        let ballot = join.promised;
+        if ballot.node != proposer || ballot < self.promised {
             return false;
         }
         let mut changed = false;
@@ -115,7 +180,7 @@ impl Bootstrap {
             self.backoff_until = now + backoff;
             changed = true;
         }
-        if let Some(cluster) = proposer.join.proposed
+        if let Some(cluster) = join.proposed
             && self.accepted != Some((ballot, cluster))
         {
             self.accepted = Some((ballot, cluster));
@@ -123,153 +188,59 @@ impl Bootstrap {
         }
         changed
     }
-}
-
-impl Gossip {
-    /// Handles a join from another node without a cluster, while this node has none either.
-    pub(crate) fn handle_bootstrap_join(
-        &mut self,
-        now: Moment,
-        from: SocketAddr,
-        member: Member,
-        others: &[Member],
-        join: Join,
-    ) -> Result<(), Reject> {
-        if self.is_us(&member.name) {
-            return Err(Reject::NoCluster);
-        }
-        let (theirs, ours) = (member.protocol, self.me().protocol);
-        if common_versions(theirs, ours).is_none() {
-            return Err(Reject::Version { theirs, ours });
-        }
-        self.drop_silent_bootstrap_nodes(now);
-        let nodes = &self.bootstrap.nodes;
-        let holds_name = nodes.get(&member.name).is_none_or(|known| {
-            known.member.id == member.id
-                || (known.member.peer == member.peer && known.member.generation < member.generation)
-        });
-        if !holds_name || (nodes.len() >= BOOTSTRAP_NODES_MAX && !nodes.contains_key(&member.name))
-        {
-            return Err(Reject::NoCluster);
-        }
-        let to = member.id;
-        let node = BootstrapNode { member, join, last_seen: now };
-        let backoff =
-            self.random_duration_up_to(self.config.founder_silence) + self.config.join_retry;
-        let takes_part = self.expect > 0 && join.expect > 0 && !self.has_chosen(now);
-        let changed = takes_part && self.bootstrap.promise_and_accept(now, &node, backoff);
-        self.bootstrap.nodes.insert(node.member.name.clone(), node);
-        self.contact_new_nodes(others);
-        let broadcast = self.advance_bootstrap(now);
-        if self.cluster.is_some() {
-            return Ok(());
-        }
-        if broadcast {
-            self.send_joins(now);
-        } else if changed || !join.is_reply {
-            let answer =
-                Body::Join(self.bootstrap.join(self.expect, true, self.wanted_cluster(now)));
-            let updates = self.join_updates();
-            self.send(from, to, answer, updates);
-        }
-        Ok(())
-    }
-
-    /// Sends joins to the nodes that another node has found and this node has not.
-    fn contact_new_nodes(&mut self, others: &[Member]) {
-        for other in others {
-            let known = self.is_us(&other.name)
-                || other.peer == self.peer
-                || self.bootstrap.nodes.contains_key(&other.name)
-                || self.seeds.contains(&other.peer);
-            let contacted = &mut self.bootstrap.contacted;
-            if !known && contacted.len() < BOOTSTRAP_NODES_MAX && contacted.insert(other.peer) {
-                self.send_join(other.peer, NodeId::NONE, ClusterId::NONE);
-            }
-        }
-    }
-
-    pub(crate) fn drop_silent_bootstrap_nodes(&mut self, now: Moment) {
-        let silence = self.config.founder_silence;
-        self.bootstrap.nodes.retain(|_, node| now.since(node.last_seen) < silence);
-    }
-
-    /// Advances the bootstrap as far as possible. Returns whether our state has to be broadcast.
-    pub(crate) fn advance_bootstrap(&mut self, now: Moment) -> bool {
-        let Phase::Seeking { since } = self.phase else { return false };
-        // Give an existing cluster time to reply before creating a new one.
-        if self.expect == 0 || now.since(since) < self.config.create_wait || self.has_chosen(now) {
-            return false;
-        }
-        // A node that restarted with a roster is about to resume its cluster by itself.
-        let resumes = |of: &BootstrapNode| of.join.expect == 0 && of.join.wanted_cluster.is_some();
-        if self.bootstrap.nodes.values().any(resumes) {
-            return false;
-        }
-        let opened = self.open_ballot(now);
-        let proposed = self.propose();
-        if let Some(cluster) = self.decided_cluster() {
-            self.enter_and_admit(now, cluster);
-        }
-        opened || proposed
-    }
-
-    /// Paxos phase 1: opens a ballot if enough nodes take part and this one has the lowest name.
-    fn open_ballot(&mut self, now: Moment) -> bool {
-        let bootstrap = &self.bootstrap;
-        let (participants, needed) = bootstrap.acceptors(self.expect);
-        let lowest = participants.iter().all(|node| node.member.name > self.name);
-        let open = bootstrap.promised.node == self.id;
-        let mut versions = participants.iter().map(|node| node.member.protocol);
-        let has_common_version = versions.try_fold(self.me().protocol, common_versions).is_some();
-        let ready = participants.len() + 1 >= needed && lowest && has_common_version;
-        if !ready || open || now < bootstrap.backoff_until {
-            return false;
-        }
-        let highest = participants.iter().map(|node| node.join.promised.round).max().unwrap_or(0);
-        let round = highest.max(bootstrap.promised.round).saturating_add(1);
-        self.bootstrap.promised = Ballot { round, node: self.id };
-        self.bootstrap.proposed = None;
-        true
-    }
-
-    /// Paxos phase 2: proposes a cluster id once a quorum has promised our ballot.
-    fn propose(&mut self) -> bool {
-        let bootstrap = &self.bootstrap;
-        let ballot = bootstrap.promised;
-        if ballot.node != self.id || bootstrap.proposed.is_some() {
-            return false;
-        }
-        let (participants, needed) = bootstrap.acceptors(self.expect);
-        let promised: Vec<_> = participants.iter().filter(|f| f.join.promised == ballot).collect();
-        if promised.len() + 1 < needed {
-            return false;
-        }
-        let accepted = promised.iter().filter_map(|node| node.join.accepted);
-        let latest = accepted.chain(bootstrap.accepted).max_by_key(|(ballot, _)| *ballot);
-        let cluster = latest.map_or(self.own_cluster, |(_, cluster)| cluster);
-        self.bootstrap.proposed = Some(cluster);
-        self.bootstrap.accepted = Some((ballot, cluster));
-        true
-    }
 
     /// The cluster id that a quorum has accepted in our ballot.
-    fn decided_cluster(&self) -> Option<ClusterId> {
-        let bootstrap = &self.bootstrap;
-        let cluster = bootstrap.proposed.filter(|_| bootstrap.promised.node == self.id)?;
-        let (participants, needed) = bootstrap.acceptors(self.expect);
-        let decision = Some((bootstrap.promised, cluster));
+    pub(crate) fn decided_cluster(&self, me: &Member) -> Option<ClusterId> {
+        let cluster = self.proposed.filter(|_| self.promised.node == me.id)?;
+        let (participants, needed) = self.acceptors();
+        let decision = Some((self.promised, cluster));
         let accepted = participants.iter().filter(|node| node.join.accepted == decision).count();
         (accepted + 1 >= needed).then_some(cluster)
     }
 
-    /// Enters the decided cluster, and admits the other bootstrap nodes at once.
-    pub(crate) fn enter_and_admit(&mut self, now: Moment, cluster: ClusterId) {
-        let nodes = self.bootstrap.candidates_for(cluster);
-        self.enter(now, cluster);
-        self.merge(now, self.id, nodes.clone(), Source::Gossip);
-        for node in nodes {
-            self.send_table((node.peer, node.id), &Body::Welcome);
-        }
+    /// The other nodes that take part, and the quorum size.
+    fn acceptors(&self) -> (Vec<&BootstrapNode>, usize) {
+        let participants: Vec<_> = self.nodes.values().filter(|node| node.takes_part()).collect();
+        let most = participants.iter().map(|node| node.join.expect).max().unwrap_or(0);
+        (participants, usize::from(most.max(self.expect)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::tests::member;
+
+    /// Delivers the join of `from` to `to`.
+    fn deliver(from: &(Member, Bootstrap), to: &mut (Member, Bootstrap)) {
+        let join = from.1.join(false, ClusterId::NONE);
+        to.1.promise_and_accept(Moment(0), from.0.id, &join, Duration::ZERO);
+        to.1.record(Moment(0), from.0.clone(), join);
+    }
+
+    /// Runs a ballot of `proposer` with one other acceptor, and returns the decision.
+    fn run_ballot(
+        proposer: &mut (Member, Bootstrap),
+        acceptor: &mut (Member, Bootstrap),
+        own_cluster: ClusterId,
+    ) -> Option<ClusterId> {
+        deliver(acceptor, proposer);
+        assert!(proposer.1.open_ballot(Moment(0), &proposer.0));
+        assert!(!proposer.1.propose(&proposer.0, own_cluster), "no quorum has promised yet");
+        deliver(proposer, acceptor);
+        deliver(acceptor, proposer);
+        assert!(proposer.1.propose(&proposer.0, own_cluster));
+        assert_eq!(proposer.1.decided_cluster(&proposer.0), None, "no quorum has accepted yet");
+        deliver(proposer, acceptor);
+        deliver(acceptor, proposer);
+        proposer.1.decided_cluster(&proposer.0)
+    }
+
+    #[test]
+    fn a_later_ballot_decides_the_same_cluster() {
+        let [mut a, mut b, mut c] =
+            [("a", 1), ("b", 2), ("c", 3)].map(|(name, id)| (member(name, id), Bootstrap::new(2)));
+        assert_eq!(run_ballot(&mut a, &mut c, ClusterId(1)), Some(ClusterId(1)));
+        assert_eq!(run_ballot(&mut b, &mut c, ClusterId(2)), Some(ClusterId(1)));
     }
 }

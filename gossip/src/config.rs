@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use piccolo_schema::limits::DATAGRAM_BYTES_MAX;
 
-use crate::protocol::wire::ACCUSERS_MAX;
+use crate::member::{ACCUSERS_MAX, TextFault};
 
 /// Timeouts and limits. [`Config::default`] suits a local network; [`Config::check`] validates
 /// changed values.
@@ -290,7 +290,7 @@ pub enum ConfigError {
         /// "name" or "zone".
         what: &'static str,
         /// What is wrong with it.
-        fault: crate::TextFault,
+        fault: TextFault,
     },
     /// The node's id or the cluster id to create is zero, which means "none".
     #[error("the {what} id must not be zero")]

@@ -1,6 +1,93 @@
-//! The failure detector: SWIM with Lifeguard.
+//! The state of the failure detector: SWIM's probes and suspicions, with Lifeguard's extensions.
+//! The protocol steps are in `gossip/failure_detection.rs`.
 
-pub(crate) mod local_health;
+mod local_health;
 pub(crate) mod probes;
-pub(crate) mod refutation_times;
-pub(crate) mod suspicions;
+mod refutation_times;
+pub(crate) mod relays;
+mod suspicions;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use crate::config::Config;
+use local_health::LocalHealth;
+use probes::{Probe, Probes};
+use relays::{Relays, Requester};
+use suspicions::Suspicions;
+
+/// The pings that await an ack, the running suspicions, and this node's own health.
+#[derive(Clone, Debug)]
+pub(crate) struct FailureDetector {
+    pub(crate) probes: Probes,
+    pub(crate) relays: Relays,
+    pub(crate) suspicions: Suspicions,
+    pub(crate) health: LocalHealth,
+}
+
+/// The ping that an ack answers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AckedPing {
+    /// The current probe, of the member at `to`. It may be acknowledged several times.
+    Probe { to: SocketAddr, began: Moment, is_first_ack: bool },
+    /// A ping on behalf of another member.
+    Relayed(Requester),
+    /// A ping outside the probe round.
+    Extra { began: Moment },
+}
+
+impl FailureDetector {
+    /// `sequence` is the initial sequence number: see [`Probes::new`].
+    pub(crate) fn new(sequence: u32, config: &Config) -> Self {
+        Self {
+            probes: Probes::new(sequence),
+            relays: Relays::default(),
+            suspicions: Suspicions::default(),
+            health: LocalHealth::new(config.health_max),
+        }
+    }
+
+    /// Whether this ack from `by` is expected.
+    pub(crate) fn expects_ack(&self, sequence: u32, by: NodeId) -> bool {
+        self.probes.expects_ack(sequence, by) || self.relays.expects_ack(sequence, by)
+    }
+
+    /// Records an ack from the member `by`, and returns the ping that it answers.
+    pub(crate) fn record_ack(&mut self, sequence: u32, by: NodeId) -> Option<AckedPing> {
+        if let Some(probe) = &mut self.probes.current
+            && (probe.sequence, probe.id) == (sequence, by)
+        {
+            let is_first_ack = !std::mem::replace(&mut probe.is_acked, true);
+            if is_first_ack {
+                self.health.improve();
+            }
+            return Some(AckedPing::Probe { to: probe.to, began: probe.began, is_first_ack });
+        }
+        if let Some(requester) = self.relays.take_requester(sequence, by) {
+            return Some(AckedPing::Relayed(requester));
+        }
+        self.probes.take_extra_ping(sequence, by).map(|began| AckedPing::Extra { began })
+    }
+
+    /// Ends the current probe, and returns it if it has failed.
+    pub(crate) fn end_probe(&mut self) -> Option<Probe> {
+        let probe = self.probes.current.take().filter(|probe| !probe.is_acked)?;
+        // A nack shows that this node's network works. Each missed nack suggests that this node is
+        // the slow one.
+        self.health.degrade(if probe.helpers > 0 { probe.helpers - probe.nacks } else { 1 });
+        Some(probe)
+    }
+
+    /// Compensates for this node's own pause: discards the current probe, and extends the suspicion
+    /// timeouts by the lost time.
+    pub(crate) fn compensate_for_pause(&mut self, late: Duration) {
+        self.health.degrade(1);
+        self.suspicions.extend_timeouts(late);
+        if let Some(probe) = self.probes.current.take() {
+            self.probes.probe_next(&probe.name);
+        }
+    }
+}

@@ -1,44 +1,54 @@
 //! The gossip state machine: its state, its inputs and its outputs.
+//!
+//! The modules below are the protocol steps, by subject. Each is an `impl Gossip`. The state types
+//! that they work on are outside this module, and do not know [`Gossip`].
 
-pub(crate) mod anti_entropy;
-pub(crate) mod dispatch;
-pub(crate) mod dissemination;
-pub(crate) mod heartbeat;
-pub(crate) mod join;
-pub(crate) mod leave;
-pub(crate) mod merge;
-pub(crate) mod rejoin;
+mod admission;
+mod anti_entropy;
+mod cluster_conflict;
+mod create;
+mod dispatch;
+mod dissemination;
+mod failure_detection;
+mod heartbeat;
+mod join;
+mod leave;
+mod merge;
+mod rejoin;
+#[cfg(test)]
+mod tests;
 
-use std::collections::VecDeque;
+pub use leave::RemoveError;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::action::{Action, Event, Fatal};
 use crate::bootstrap::Bootstrap;
 use crate::cluster_conflicts::ClusterConflicts;
 use crate::config::{Config, ConfigError};
-use crate::failure_detector::local_health::LocalHealth;
-use crate::failure_detector::probes::Probing;
-use crate::failure_detector::refutation_times::RefutationTimes;
-use crate::failure_detector::suspicions::Suspicions;
-use crate::gossip::dissemination::Rumors;
-use crate::join_state::ClusterChoice;
+use crate::failure_detector::FailureDetector;
+use crate::join_state::JoinState;
 use crate::member::{Member, State, check_name, check_zone, is_reachable};
 use crate::name_checks::NameChecks;
+use crate::outbox::Outbox;
 use crate::protocol::auth::{Authenticator, Keys};
 use crate::protocol::message::{Body, Message};
 use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
-use crate::protocol::wire;
-use crate::roster::Rejoin;
+use crate::retransmit_queue::RetransmitQueue;
 use crate::stats::Stats;
 use crate::table::Table;
 use crate::timers::{Timer, Timers};
+
+/// Maximum number of seeds used.
+const SEEDS_MAX: usize = 64;
 
 /// This node's own metadata, fixed while the process runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,7 +102,7 @@ pub enum Start {
 
 /// This node's stage in its life cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Phase {
+enum Phase {
     /// `--create` checks until this deadline that no seed is in a cluster; `None`: not started.
     Creating { until: Option<Moment> },
     /// Looking for a cluster to join or bootstrap.
@@ -106,45 +116,40 @@ pub(crate) enum Phase {
 /// One node's view of the membership. The crate documentation explains how to drive it.
 #[derive(Clone, Debug)]
 pub struct Gossip {
-    pub(crate) config: Config,
-    pub(crate) name: String,
-    pub(crate) id: NodeId,
-    pub(crate) peer: SocketAddr,
-    pub(crate) cluster: ClusterId,
+    config: Config,
+    name: String,
+    id: NodeId,
+    peer: SocketAddr,
+    cluster: ClusterId,
     /// The cluster id that this node chose. Entering that cluster makes this node its only creator.
-    pub(crate) own_cluster: ClusterId,
-    pub(crate) expect: u16,
-    pub(crate) phase: Phase,
-    pub(crate) seeds: Vec<SocketAddr>,
+    own_cluster: ClusterId,
+    phase: Phase,
+    seeds: Vec<SocketAddr>,
     /// Whether the caller has seed names to resolve.
-    pub(crate) seeds_wanted: bool,
-    pub(crate) table: Table,
-    pub(crate) rng: Xoshiro256PlusPlus,
-    pub(crate) timers: Timers,
-    pub(crate) authenticator: Authenticator,
-    pub(crate) probing: Probing,
-    pub(crate) health: LocalHealth,
-    pub(crate) suspicions: Suspicions,
-    pub(crate) refutation_times: RefutationTimes,
-    pub(crate) rumors: Rumors,
-    pub(crate) bootstrap: Bootstrap,
-    pub(crate) name_checks: NameChecks,
-    /// The cluster that this node intends to join, until it is in one.
-    pub(crate) choice: Option<ClusterChoice>,
-    /// The sender and the members of welcome datagrams that overtook the first one.
-    pub(crate) early_welcome: (NodeId, Vec<Member>),
-    /// The previous instance's cluster, until this node has rejoined it; and whether this node was
-    /// its only member.
-    pub(crate) rejoin: Option<Rejoin>,
-    pub(crate) resumed_alone: bool,
-    pub(crate) conflicts: ClusterConflicts,
+    seeds_wanted: bool,
+
+    table: Table,
+    detector: FailureDetector,
+    retransmits: RetransmitQueue,
     /// The table's digest at the last anti-entropy round. `None` once the table has stayed
     /// unchanged between two rounds after the join.
-    pub(crate) unsettled_digest: Option<u64>,
-    pub(crate) stats: Stats,
+    unsettled_digest: Option<u64>,
+
+    join: JoinState,
+    bootstrap: Bootstrap,
+    /// Whether this node has resumed a cluster of which it was the only member.
+    resumed_alone: bool,
+    name_checks: NameChecks,
+    conflicts: ClusterConflicts,
+
+    rng: Xoshiro256PlusPlus,
+    timers: Timers,
+    authenticator: Authenticator,
+    outbox: Outbox,
+    /// Without the figures that the outbox and the failure detector keep.
+    stats: Stats,
     /// This node's status, sent with heartbeats.
-    pub(crate) report: Report,
-    actions: VecDeque<Action>,
+    report: Report,
 }
 
 impl Gossip {
@@ -178,6 +183,7 @@ impl Gossip {
         let mut table = Table::default();
         let (name, id, peer) = (me.name.clone(), me.id, me.peer);
         table.put(initial_update(me, now));
+        let detector = FailureDetector::new(rng.random(), &config);
         Ok(Self {
             config,
             name,
@@ -185,30 +191,24 @@ impl Gossip {
             peer,
             cluster: ClusterId::NONE,
             own_cluster,
-            expect,
             phase,
             seeds: Vec::new(),
             seeds_wanted: matches!(start, Start::Join { .. }),
             table,
+            detector,
+            retransmits: RetransmitQueue::default(),
+            unsettled_digest: None,
+            join: JoinState::default(),
+            bootstrap: Bootstrap::new(expect),
+            resumed_alone: false,
+            name_checks: NameChecks::default(),
+            conflicts: ClusterConflicts::default(),
+            rng,
             timers,
             authenticator: Authenticator::default(),
-            probing: Probing::new(rng.random()),
-            health: LocalHealth::default(),
-            rng,
-            unsettled_digest: None,
-            suspicions: Suspicions::default(),
-            refutation_times: RefutationTimes::default(),
-            rumors: Rumors::default(),
-            bootstrap: Bootstrap::default(),
-            name_checks: NameChecks::default(),
-            choice: None,
-            early_welcome: Default::default(),
-            rejoin: None,
-            resumed_alone: false,
-            conflicts: ClusterConflicts::default(),
+            outbox: Outbox::default(),
             stats: Stats::default(),
             report: Report::default(),
-            actions: VecDeque::new(),
         })
     }
 
@@ -266,8 +266,9 @@ impl Gossip {
     pub fn advance(&mut self, now: Moment) {
         let late = now.since(self.deadline());
         if late > self.config.probe_timeout && self.config.pauses_forgiven {
-            self.compensate_for_pause(late);
-            self.record_pause(now, late);
+            self.stats.pauses += 1;
+            self.detector.compensate_for_pause(late);
+            self.conflicts.record_pause(now, late);
         }
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
@@ -290,12 +291,12 @@ impl Gossip {
         if self.phase == Phase::Stopped {
             return Moment::NEVER;
         }
-        self.timers.next().min(self.suspicions.next())
+        self.timers.next().min(self.detector.suspicions.next_deadline())
     }
 
     /// Takes the oldest pending action.
     pub fn next_action(&mut self) -> Option<Action> {
-        self.actions.pop_front()
+        self.outbox.pop()
     }
 
     /// The cluster that this node is in; [`ClusterId::NONE`] before it entered one.
@@ -323,7 +324,7 @@ impl Gossip {
 
     /// Number of nodes needed to bootstrap a cluster; zero if this node never takes part.
     pub fn expect(&self) -> u16 {
-        self.expect
+        self.bootstrap.expect
     }
 
     /// Names of the other bootstrap nodes that sent a join in the last few seconds, sorted.
@@ -333,7 +334,7 @@ impl Gossip {
 
     /// The counters so far.
     pub fn stats(&self) -> Stats {
-        Stats { local_health: self.health.score(), ..self.stats }
+        Stats { local_health: self.detector.health.score(), ..self.outbox.fill_in(&self.stats) }
     }
 
     /// Oldest and newest protocol version that every live member supports. The cluster as a whole
@@ -359,35 +360,31 @@ impl Gossip {
         }
     }
 
-    pub(crate) fn is_us(&self, name: &str) -> bool {
+    fn is_us(&self, name: &str) -> bool {
         self.name == name
     }
 
-    pub(crate) fn event(&mut self, event: Event) {
-        self.actions.push_back(Action::Event(event));
-    }
-
     /// Stops permanently with a fatal error.
-    pub(crate) fn fatal(&mut self, fatal: Fatal) {
+    fn fatal(&mut self, fatal: Fatal) {
         self.stop(Event::Fatal(fatal));
     }
 
-    pub(crate) fn stop(&mut self, event: Event) {
+    fn stop(&mut self, event: Event) {
         if self.phase != Phase::Stopped {
             self.phase = Phase::Stopped;
-            self.event(event);
+            self.outbox.event(event);
         }
     }
 
     /// Requests that the caller resolve the seeds, unless there are none or a request is pending.
-    pub(crate) fn request_seed_resolution(&mut self) {
-        if self.seeds_wanted && !self.actions.contains(&Action::Resolve) {
-            self.actions.push_back(Action::Resolve);
+    fn request_seed_resolution(&mut self) {
+        if self.seeds_wanted {
+            self.outbox.request_seed_resolution();
         }
     }
 
     /// Enters a cluster; as its creator if this node chose the cluster's id.
-    pub(crate) fn enter(&mut self, now: Moment, cluster: ClusterId) {
+    fn enter(&mut self, now: Moment, cluster: ClusterId) {
         self.cluster = cluster;
         self.phase = Phase::Member;
         self.timers = Timers::new();
@@ -397,64 +394,56 @@ impl Gossip {
         self.timers.set(Timer::AntiEntropy, now + self.config.exchange_retry);
         self.timers.set(Timer::Reconnect, now + self.config.dead_retry);
         let created = cluster == self.own_cluster;
-        self.event(Event::Entered { cluster, created });
-        self.load_roster_members(now);
+        self.outbox.event(Event::Entered { cluster, created });
+        if let Some(rejoin) = std::mem::take(&mut self.join).rejoin {
+            self.load_roster_members(now, rejoin.roster);
+        }
+    }
+
+    /// Up to `count` distinct random live members that pass the filter, excluding this node.
+    fn random_peers(
+        &mut self,
+        count: usize,
+        fits: impl Fn(&Member) -> bool,
+    ) -> Vec<(SocketAddr, NodeId)> {
+        let peers = self
+            .table
+            .iter()
+            .filter(|member| member.state.is_live() && member.id != self.id && fits(member));
+        let mut peers: Vec<_> = peers.map(|member| (member.peer, member.id)).collect();
+        let (drawn, _) = peers.partial_shuffle(&mut self.rng, count);
+        drawn.to_vec()
     }
 
     /// A random duration between zero and `time`.
-    pub(crate) fn random_duration_up_to(&mut self, time: Duration) -> Duration {
+    fn random_duration_up_to(&mut self, time: Duration) -> Duration {
         time.mul_f64(self.rng.random::<f64>())
     }
 
     /// `time` with up to 10 % of jitter either way, so that nodes do not synchronize.
-    pub(crate) fn with_jitter(&mut self, time: Duration) -> Duration {
+    fn with_jitter(&mut self, time: Duration) -> Duration {
         time.mul_f64(0.9 + 0.2 * self.rng.random::<f64>())
     }
 
     /// Queues a datagram with as many of the updates, in order, as fit. Returns how many fit.
-    pub(crate) fn send(
+    fn send(&mut self, to: SocketAddr, to_id: NodeId, body: Body, updates: Vec<Member>) -> usize {
+        self.send_as_member_of(self.cluster, to, to_id, body, updates)
+    }
+
+    /// Like [`Self::send`], for a cluster that this node need not have entered.
+    fn send_as_member_of(
         &mut self,
+        cluster: ClusterId,
         to: SocketAddr,
         to_id: NodeId,
         body: Body,
         updates: Vec<Member>,
     ) -> usize {
-        if self.actions.len() >= self.config.actions_max {
-            self.stats.datagrams_dropped += 1;
-            return 0;
-        }
-        let message = Message {
-            cluster: self.cluster,
-            from: self.id,
-            from_name: self.name.clone(),
-            to: to_id,
-            updates,
-            body,
-        };
-        let bytes_max = self.config.datagram_bytes_max - self.authenticator.bytes();
-        let (mut datagram, count) = wire::encode_fitting(&message, bytes_max);
-        self.authenticator.sign(&mut datagram);
-        self.stats.datagrams_out += 1;
-        self.stats.bytes_out += datagram.len() as u64;
-        self.actions.push_back(Action::Send { to, datagram });
-        count
-    }
-
-    /// Authenticates and decodes a datagram. Returns the message and its anti-replay sequence
-    /// number.
-    pub(crate) fn verify_and_decode(&self, datagram: &[u8]) -> Result<(Message, u64), Reject> {
-        let (bytes, bytes_max) = (datagram.len(), self.config.datagram_bytes_max);
-        if bytes > bytes_max {
-            return Err(Reject::TooLong { bytes, bytes_max });
-        }
-        let (datagram, number) = self.authenticator.verify(datagram)?;
-        let message = wire::decode(datagram).map_err(Reject::Malformed)?;
-        Ok((self.resolve_short_heartbeat(message)?, number))
+        let (from, from_name) = (self.id, self.name.clone());
+        let message = Message { cluster, from, from_name, to: to_id, updates, body };
+        self.outbox.send(to, &message, &mut self.authenticator, &self.config)
     }
 }
-
-/// Maximum number of seeds used.
-const SEEDS_MAX: usize = 64;
 
 fn check_me(me: &Me) -> Result<(), ConfigError> {
     let text = |what| move |fault| ConfigError::Text { what, fault };

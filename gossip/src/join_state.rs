@@ -1,5 +1,9 @@
-//! A newcomer's choice of cluster. It chooses before it requests admission, so that no cluster
-//! admits a node that is joining another one.
+//! What a node knows only until it enters a cluster: its choice of cluster, its roster after a
+//! restart, and a partial welcome. The protocol steps are in `gossip/join.rs` and
+//! `gossip/rejoin.rs`.
+//!
+//! A newcomer chooses a cluster before it requests admission, so that no cluster admits a node that
+//! is joining another one.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,19 +11,36 @@ use std::time::Duration;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::action::{Event, Fatal};
-use crate::gossip::{Gossip, Phase};
-use crate::member::{Member, State};
-use crate::protocol::message::Body;
-use crate::timers::Timer;
+use crate::action::Fatal;
+use crate::config::Config;
+use crate::member::Member;
+use crate::roster::Roster;
 
 /// `create_wait` divided by this is the time in which other seeds may advertise another cluster.
 const CHOICE_WAIT_DIVISOR: u32 = 10;
 
+/// The progress of a node toward a cluster. Reset when the node enters one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct JoinState {
+    choice: Option<ClusterChoice>,
+    /// The sender and the members of welcome datagrams that overtook the first one.
+    early_welcome: (NodeId, Vec<Member>),
+    /// The previous instance's cluster, if this node restarted with a roster.
+    pub(crate) rejoin: Option<Rejoin>,
+}
+
+/// State of a restarted node that is rejoining the cluster of its roster.
+#[derive(Clone, Debug)]
+pub(crate) struct Rejoin {
+    pub(crate) roster: Roster,
+    /// When it first tried to contact the members.
+    pub(crate) since: Option<Moment>,
+}
+
 /// The cluster that this node wants to join.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterChoice {
-    cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The member that last advertised it, and when.
     pub(crate) by: SocketAddr,
     pub(crate) id: NodeId,
@@ -34,9 +55,9 @@ pub(crate) struct ClusterChoice {
 /// The preference between clusters: first whether a seed is in the cluster, then whether it has a
 /// quorum. Next to a cluster with a quorum, one without is the remnant of a former cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Rank {
-    is_seed: bool,
-    has_quorum: bool,
+pub(crate) struct Rank {
+    pub(crate) is_seed: bool,
+    pub(crate) has_quorum: bool,
 }
 
 /// A second cluster among the seeds. There is no telling which is newer: while all nodes restart
@@ -49,214 +70,101 @@ struct Rival {
     seen_at: Moment,
 }
 
-impl Gossip {
+/// The outcome of [`JoinState::consider`].
+#[derive(Clone, Debug)]
+pub(crate) enum Decision {
+    /// This node wants to join the cluster.
+    Chosen,
+    /// The cluster is chosen, and outranks this earlier choice, whose join must be withdrawn.
+    Replaces(ClusterChoice),
+    /// The cluster is a rival of the chosen one. This node joins neither for now.
+    Rival,
+    /// The chosen cluster has replied again after a rival, so the seeds are in two live clusters.
+    SeedsConflict(ClusterChoice, Fatal),
+    /// Nothing changes.
+    Ignored,
+}
+
+impl JoinState {
     /// The cluster to request in a join. [`ClusterId::NONE`] if none is known, if two are, or if
     /// the chosen one has no quorum and another one may still reply.
-    pub(crate) fn wanted_cluster(&self, now: Moment) -> ClusterId {
-        if let Some(resumption) = &self.rejoin {
-            return resumption.roster.cluster;
+    pub(crate) fn wanted_cluster(&self, now: Moment, config: &Config) -> ClusterId {
+        if let Some(rejoin) = &self.rejoin {
+            return rejoin.roster.cluster;
         }
-        let choice = self.chosen(now).filter(|choice| {
+        let choice = self.chosen(now, config).filter(|choice| {
             let has_waited =
-                choice.rank.has_quorum || now.since(choice.since) >= self.config.create_wait;
+                choice.rank.has_quorum || now.since(choice.since) >= config.create_wait;
             choice.rival.is_none() && has_waited
         });
         choice.map_or(ClusterId::NONE, |choice| choice.cluster)
     }
 
     /// The chosen cluster, unless it has been silent for too long.
-    pub(crate) fn chosen(&self, now: Moment) -> Option<ClusterChoice> {
-        let silence = self.config.founder_silence;
-        self.choice.filter(|choice| now.since(choice.seen_at) < silence)
+    pub(crate) fn chosen(&self, now: Moment, config: &Config) -> Option<ClusterChoice> {
+        self.choice.filter(|choice| now.since(choice.seen_at) < config.founder_silence)
     }
 
-    /// Whether there is a cluster to join, in which case this node must not bootstrap one.
-    pub(crate) fn has_chosen(&self, now: Moment) -> bool {
-        self.chosen(now).is_some()
+    pub(crate) fn take_choice(&mut self) -> Option<ClusterChoice> {
+        self.choice.take()
     }
 
-    /// Whether a cluster's datagram concerns this node: it is addressed to this instance, or is
-    /// about a previous one. Pings to a previous node at our address do not, nor do updates about a
-    /// node elsewhere with our name.
-    pub(crate) fn concerns_us(&self, to: NodeId, updates: &[Member]) -> bool {
-        to == self.id
-            || updates.iter().any(|update| self.is_us(&update.name) && update.peer == self.peer)
-    }
-
-    /// Handles a message that reveals a cluster while this node is in none. Delays the join
-    /// briefly, so that the other contacted nodes can advertise their clusters.
-    pub(crate) fn discover_cluster(
-        &mut self,
-        now: Moment,
-        by: (SocketAddr, NodeId),
-        cluster: ClusterId,
-        has_quorum: bool,
-    ) {
-        match self.phase {
-            Phase::Creating { .. } => self.stop(Event::CreateRefused { by: by.0 }),
-            Phase::Seeking { .. } => {
-                let known = self.chosen(now).is_some_and(|choice| choice.cluster == cluster);
-                if self.choose_cluster(now, by, cluster, has_quorum) && !known {
-                    self.timers.set_at_latest(Timer::Join, now + self.choice_wait());
-                }
-            }
-            Phase::Member | Phase::Stopped => {}
-        }
-    }
-
-    pub(crate) fn choice_wait(&self) -> Duration {
-        self.config.create_wait / CHOICE_WAIT_DIVISOR
-    }
-
-    /// Considers a cluster, and returns whether this node wants to join it. The first cluster of
-    /// the highest rank wins. Two clusters among the seeds are fatal if the first replies again
-    /// later.
-    pub(crate) fn choose_cluster(
+    /// Considers the cluster that a member advertises. The first cluster of the highest rank wins.
+    pub(crate) fn consider(
         &mut self,
         now: Moment,
         (by, id): (SocketAddr, NodeId),
         cluster: ClusterId,
-        has_quorum: bool,
-    ) -> bool {
-        if self.rejects_cluster(cluster, by) {
-            return false;
-        }
-        let rank = Rank { is_seed: self.seeds.contains(&by), has_quorum };
-        let chosen = self.chosen(now);
-        match chosen.filter(|choice| choice.cluster != cluster) {
-            // The same address now advertises another cluster, so the first one is gone.
-            Some(other) if other.by == by => {}
-            Some(other) if other.rank < rank => self.withdraw_join(other),
-            Some(other) => {
-                if other.rank == rank && rank.is_seed && other.rival.is_none() {
-                    let rival = Some(Rival { cluster, by, seen_at: now });
-                    self.choice = Some(ClusterChoice { rival, ..other });
-                    self.timers.set_at_latest(Timer::Join, now + self.choice_wait());
+        rank: Rank,
+        config: &Config,
+    ) -> Decision {
+        let new = ClusterChoice { cluster, by, id, seen_at: now, since: now, rank, rival: None };
+        let (choice, decision) = match self.chosen(now, config) {
+            None => (new, Decision::Chosen),
+            Some(same) if same.cluster == cluster => {
+                if let Some(rival) = same.rival.filter(|_| same.rank >= rank) {
+                    // This message may already have been in flight when the rival sent its own.
+                    if now.since(rival.seen_at) < choice_wait(config) {
+                        return Decision::Ignored;
+                    }
+                    let (clusters, by) = ([cluster, rival.cluster], [same.by, rival.by]);
+                    return Decision::SeedsConflict(same, Fatal::TwoClusters { clusters, by });
                 }
-                return false;
+                let (since, rank) = (same.since, same.rank.max(rank));
+                (ClusterChoice { since, rank, ..new }, Decision::Chosen)
             }
-            None => {}
-        }
-        let same = chosen.filter(|choice| choice.cluster == cluster);
-        if let Some(choice) = same
-            && let Some(rival) = choice.rival
-            && choice.rank >= rank
-        {
-            self.stop_if_seeds_conflict(now, choice, rival);
-            return false;
-        }
-        let (since, rank) =
-            same.map_or((now, rank), |choice| (choice.since, choice.rank.max(rank)));
-        self.choice =
-            Some(ClusterChoice { cluster, by, id, seen_at: now, since, rank, rival: None });
-        true
+            // The same address now advertises another cluster, so the first one is gone.
+            Some(other) if other.by == by => (new, Decision::Chosen),
+            Some(other) if other.rank < rank => (new, Decision::Replaces(other)),
+            Some(other) if other.rank == rank && rank.is_seed && other.rival.is_none() => {
+                let rival = Some(Rival { cluster, by, seen_at: now });
+                (ClusterChoice { rival, ..other }, Decision::Rival)
+            }
+            Some(_) => return Decision::Ignored,
+        };
+        self.choice = Some(choice);
+        decision
     }
 
-    /// Handles a message from the chosen cluster after a rival has sent one. Ignores messages that
-    /// may already have been in flight at that time.
-    fn stop_if_seeds_conflict(&mut self, now: Moment, choice: ClusterChoice, rival: Rival) {
-        if now.since(rival.seen_at) >= self.choice_wait() {
-            self.withdraw_join(choice);
-            let clusters = [choice.cluster, rival.cluster];
-            self.fatal(Fatal::TwoClusters { clusters, by: [choice.by, rival.by] });
+    /// Collects the parts of a welcome from the member `by`, and returns them once they include
+    /// that member's own entry.
+    pub(crate) fn collect_welcome(
+        &mut self,
+        by: NodeId,
+        mut members: Vec<Member>,
+        members_max: usize,
+    ) -> Option<Vec<Member>> {
+        let (sender, early) = std::mem::take(&mut self.early_welcome);
+        members.extend(early.into_iter().filter(|_| sender == by).take(members_max));
+        if members.iter().any(|member| member.id == by) {
+            return Some(members);
         }
-    }
-
-    /// Sends a leave message to a cluster that may have admitted this node already, or may be
-    /// running a name conflict check for it.
-    pub(crate) fn withdraw_join(&mut self, choice: ClusterChoice) {
-        let me = self.me();
-        let incarnation = me.incarnation.saturating_add(1);
-        let left = Member { incarnation, said: State::Left, state: State::Left, ..me.clone() };
-        self.cluster = choice.cluster;
-        self.send(choice.by, choice.id, Body::Gossip, vec![left.clone()]);
-        for seed in self.seeds.clone() {
-            if seed != choice.by {
-                self.send(seed, NodeId::NONE, Body::Gossip, vec![left.clone()]);
-            }
-        }
-        self.cluster = ClusterId::NONE;
+        self.early_welcome = (by, members);
+        None
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::member::tests::bootstrap_node;
-
-    const BY: ([u8; 4], u16) = ([10, 0, 0, 9], 7380);
-
-    /// A node that has found a cluster waits to be admitted, and does not bootstrap another one in
-    /// the meantime. It does not wait forever, though.
-    #[test]
-    fn no_bootstrap_happens_while_a_cluster_is_known() {
-        let mut gossip = bootstrap_node("me");
-        gossip.expect = 1;
-        let by = (SocketAddr::from(BY), NodeId(9));
-        gossip.discover_cluster(Moment(1), by, ClusterId(7), true);
-        let end = Moment(1) + gossip.config.founder_silence;
-        let mut now = Moment(1);
-        while now < end {
-            gossip.advance(now);
-            assert!(!gossip.cluster().is_some(), "after {now:?}");
-            now = now + Duration::from_millis(100);
-        }
-        gossip.advance(now + gossip.config.join_retry * 2);
-        assert!(gossip.cluster().is_some(), "it waits for ever");
-    }
-
-    /// A seed's cluster is preferred over one learned from a stray message, in either order.
-    #[test]
-    fn the_cluster_of_a_seed_is_preferred() {
-        let (seed, stray) = ((SocketAddr::from(BY), NodeId(9)), ([10, 0, 0, 8], 7380));
-        let stray = (SocketAddr::from(stray), NodeId(8));
-        for first in [seed, stray] {
-            let mut gossip = bootstrap_node("me");
-            gossip.set_seeds(&[seed.0]);
-            for by in [first, seed, stray] {
-                gossip.choose_cluster(Moment(1), by, ClusterId(by.1.0), true);
-            }
-            assert_eq!(gossip.wanted_cluster(Moment(1)), ClusterId(9));
-        }
-        let mut gossip = bootstrap_node("me");
-        gossip.set_seeds(&[seed.0, stray.0]);
-        let wait = gossip.choice_wait();
-        let at = |tenths: u32| Moment(1) + wait * tenths / 10;
-        for (time, by, wanted_cluster) in
-            [(0, seed, 9), (1, stray, 0), (2, stray, 0), (10, seed, 0)]
-        {
-            gossip.choose_cluster(at(time), by, ClusterId(by.1.0), true);
-            assert_eq!(gossip.wanted_cluster(at(time)), ClusterId(wanted_cluster));
-            assert_ne!(gossip.phase, Phase::Stopped, "the first was not heard again");
-        }
-        gossip.choose_cluster(at(11), seed, ClusterId(9), true);
-        assert_eq!(gossip.phase, Phase::Stopped, "both are named, and both are there");
-    }
-
-    /// The first cluster goes silent, so it is defunct and the second one is chosen.
-    #[test]
-    fn the_second_cluster_is_chosen_once_the_first_is_silent() {
-        let (old, new) = ((SocketAddr::from(BY), NodeId(9)), ([10, 0, 0, 8], 7380));
-        let new = (SocketAddr::from(new), NodeId(8));
-        let mut gossip = bootstrap_node("me");
-        gossip.set_seeds(&[old.0, new.0]);
-        assert!(gossip.choose_cluster(Moment(1), old, ClusterId(7), true));
-        let end = Moment(1) + gossip.config.founder_silence;
-        assert!(!gossip.choose_cluster(Moment(2), new, ClusterId(8), true));
-        assert!(gossip.has_chosen(Moment(2)), "it may found a third one");
-        assert!(gossip.choose_cluster(end, new, ClusterId(8), true));
-        assert_eq!(gossip.wanted_cluster(end), ClusterId(8));
-    }
-
-    /// When all nodes restart into a new cluster, an address advertises it soon after the old one.
-    #[test]
-    fn the_choice_follows_an_address_that_changes_its_cluster() {
-        let by = (SocketAddr::from(BY), NodeId(9));
-        let mut gossip = bootstrap_node("me");
-        gossip.set_seeds(&[by.0]);
-        for (cluster, id) in [(7, 9), (8, 10)] {
-            assert!(gossip.choose_cluster(Moment(1), (by.0, NodeId(id)), ClusterId(cluster), true));
-            assert_eq!(gossip.wanted_cluster(Moment(1)), ClusterId(cluster));
-        }
-    }
+/// The time in which other seeds may advertise another cluster.
+pub(crate) fn choice_wait(config: &Config) -> Duration {
+    config.create_wait / CHOICE_WAIT_DIVISOR
 }

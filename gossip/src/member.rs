@@ -11,6 +11,9 @@ use piccolo_schema::time::Moment;
 /// Stands in for the client, cluster and admin ports of a member known only from the roster.
 pub(crate) const UNKNOWN_PORT: u16 = 0;
 
+/// Maximum number of accusers in an update.
+pub(crate) const ACCUSERS_MAX: u32 = 8;
+
 /// One node as this node sees it. On the wire, the same fields are a SWIM membership update.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
@@ -194,10 +197,14 @@ pub(crate) fn is_reachable(address: SocketAddr) -> bool {
     address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
 }
 
+/// The intersection of two ranges of protocol versions, if it is not empty.
+pub(crate) fn common_versions(a: (u16, u16), b: (u16, u16)) -> Option<(u16, u16)> {
+    let (oldest, newest) = (a.0.max(b.0), a.1.min(b.1));
+    (oldest <= newest).then_some((oldest, newest))
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
-    use piccolo_schema::ids::ClusterId;
-
     use super::*;
 
     pub(crate) fn member(name: &str, id: u128) -> Member {
@@ -225,42 +232,6 @@ pub(crate) mod tests {
         }
     }
 
-    /// A node that has created a cluster by itself and is serving.
-    pub(crate) fn single_node_cluster(name: &str) -> crate::Gossip {
-        let mut gossip = started(name, crate::Start::Create(ClusterId(1)));
-        gossip.advance(Moment(0));
-        gossip.ready(Moment(0));
-        while gossip.next_action().is_some() {}
-        gossip
-    }
-
-    /// A node that is looking for two others to bootstrap a cluster with.
-    pub(crate) fn bootstrap_node(name: &str) -> crate::Gossip {
-        started(name, crate::Start::Join { expect: 3, cluster_if_created: ClusterId(1) })
-    }
-
-    fn started(name: &str, start: crate::Start) -> crate::Gossip {
-        let member = member(name, 200);
-        let Member { id, generation, peer, client, cluster_client, admin, .. } = member;
-        let Member { name, zone, weight, shards, copies, .. } = member;
-        let me = crate::Me {
-            name,
-            id,
-            generation,
-            peer,
-            client,
-            cluster_client,
-            admin,
-            zone,
-            weight,
-            shards,
-            copies,
-            protocol: piccolo_schema::limits::PROTOCOL,
-            features: 0,
-        };
-        crate::Gossip::new(me, start, crate::Config::default(), Moment(0), 1).unwrap()
-    }
-
     #[test]
     fn precedence_is_by_instance_then_incarnation_then_state() {
         let base = member("a", 1);
@@ -271,11 +242,7 @@ pub(crate) mod tests {
         assert_eq!(later.cmp_precedence(&dead), Ordering::Greater);
         assert_eq!(refuted.cmp_precedence(&dead), Ordering::Greater);
         assert_eq!(dead.cmp_precedence(&base), Ordering::Greater);
-        assert_eq!(
-            removed.cmp_precedence(&refuted),
-            Ordering::Greater,
-            "a life that is over is over"
-        );
+        assert_eq!(removed.cmp_precedence(&refuted), Ordering::Greater, "a removal is final");
         assert_eq!(later.cmp_precedence(&removed), Ordering::Greater);
     }
 

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
-use piccolo_schema::time::Moment;
 
 /// What a node has to persist to [resume](crate::Gossip::resume) its cluster after a restart.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -47,12 +46,4 @@ impl Roster {
     pub fn expected(&self) -> impl Iterator<Item = &RosterEntry> {
         self.members.iter().filter(|listed| listed.fate == RosterStatus::Expected)
     }
-}
-
-/// State of a restarted node that is rejoining the cluster of its roster.
-#[derive(Clone, Debug)]
-pub(crate) struct Rejoin {
-    pub(crate) roster: Roster,
-    /// When it first tried to contact the members.
-    pub(crate) since: Option<Moment>,
 }

@@ -190,7 +190,7 @@ mod tests {
         table.put(Member { state: State::Left, said: State::Left, ..member("b", 2) });
         assert_eq!(table.digest(), before);
         table.put(Member { state: State::Left, ..member("b", 2) });
-        assert_ne!(table.digest(), before, "one that was removed counts");
+        assert_ne!(table.digest(), before, "a removed member counts");
         table.put(member("b", 2));
         assert_ne!(table.digest(), before);
     }
@@ -210,7 +210,7 @@ mod tests {
         table.put(member("n7", 8));
         assert_eq!((table.live(), table.digest(), table.digests()), (200, all, &ranges));
         table.forget(|_| true);
-        assert_eq!(table.len(), 200, "only those who left are forgotten");
+        assert_eq!(table.len(), 200, "only members that left are forgotten");
     }
 
     #[test]

@@ -2,56 +2,57 @@
 
 use std::time::Duration;
 
-use crate::gossip::Gossip;
-
 /// A count of recent signs that this node, not its peers, is slow (source: Lifeguard, LHA-Probe).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LocalHealth {
-    /// 0 is healthy. At most [`Config::health_max`](crate::Config::health_max).
+    /// 0 is healthy.
     score: u32,
+    score_max: u32,
 }
 
 impl LocalHealth {
+    pub(super) const fn new(score_max: u32) -> Self {
+        Self { score: 0, score_max }
+    }
+
     pub(crate) const fn score(self) -> u32 {
         self.score
     }
-}
 
-impl Gossip {
     /// Records signs that this node is slow: a failed probe without indirect probes, a missed nack,
     /// a suspicion of this node that it had to refute, or a pause.
-    pub(crate) fn degrade_local_health(&mut self, signs: u32) {
-        self.health.score = (self.health.score + signs).min(self.config.health_max);
+    pub(crate) fn degrade(&mut self, signs: u32) {
+        self.score = (self.score + signs).min(self.score_max);
     }
 
     /// Records a successful probe.
-    pub(crate) fn improve_local_health(&mut self) {
-        self.health.score = self.health.score.saturating_sub(1);
+    pub(super) fn improve(&mut self) {
+        self.score = self.score.saturating_sub(1);
     }
 
     /// Scales the probe interval or timeout: the higher the score, the longer.
-    pub(crate) fn scale_by_local_health(&self, time: Duration) -> Duration {
-        time * (1 + self.health.score)
+    pub(crate) fn scale(self, time: Duration) -> Duration {
+        time * (1 + self.score)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::tests::single_node_cluster;
+    use crate::config::Config;
 
     #[test]
     fn probe_times_grow_up_to_the_limit_and_shrink_with_each_ack() {
-        let mut gossip = single_node_cluster("me");
+        let mut health = LocalHealth::new(Config::default().health_max);
         let second = Duration::from_secs(1);
-        assert_eq!(gossip.scale_by_local_health(second), second);
-        gossip.degrade_local_health(3);
-        assert_eq!(gossip.scale_by_local_health(second), 4 * second);
-        gossip.degrade_local_health(100);
-        assert_eq!(gossip.scale_by_local_health(second), 9 * second);
+        assert_eq!(health.scale(second), second);
+        health.degrade(3);
+        assert_eq!(health.scale(second), 4 * second);
+        health.degrade(100);
+        assert_eq!(health.scale(second), 9 * second);
         for _ in 0..20 {
-            gossip.improve_local_health();
+            health.improve();
         }
-        assert_eq!(gossip.scale_by_local_health(second), second);
+        assert_eq!(health.scale(second), second);
     }
 }

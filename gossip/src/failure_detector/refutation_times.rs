@@ -21,7 +21,7 @@ const SLOW_REFUTATION_DIVISOR: u32 = 4;
 
 /// The timing of recently suspected members. Bounded by the size of the member table.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RefutationTimes {
+pub(super) struct RefutationTimes {
     /// Since when each member has been suspect or dead.
     suspected_since: BTreeMap<String, (NodeId, Moment)>,
     learned: BTreeMap<String, LearnedTimeout>,
@@ -36,7 +36,7 @@ struct LearnedTimeout {
 impl RefutationTimes {
     /// Records a member's new state. A refutation that took longer than `max` is not counted as a
     /// pause.
-    pub(crate) fn observe(&mut self, now: Moment, update: &Member, max: Duration) {
+    pub(super) fn observe(&mut self, now: Moment, update: &Member, max: Duration) {
         match update.state {
             State::Suspect | State::Dead => {
                 let suspected =
@@ -67,7 +67,7 @@ impl RefutationTimes {
     }
 
     /// The minimum suspicion timeout learned for a member; zero if there is none.
-    pub(crate) fn timeout_min(&self, now: Moment, name: &str) -> Duration {
+    pub(super) fn timeout_min(&self, now: Moment, name: &str) -> Duration {
         let learned =
             self.learned.get(name).filter(|learned| now.since(learned.at) < LEARNED_TIMEOUT_TTL);
         learned.map_or(Duration::ZERO, |learned| learned.time)

@@ -7,15 +7,15 @@ use std::time::Duration;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use super::refutation_times::RefutationTimes;
 use crate::config::Config;
-use crate::gossip::Gossip;
 use crate::member::{Member, State};
-use crate::protocol::message::Body;
 
 /// The suspects by name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suspicions {
     running: BTreeMap<String, Suspicion>,
+    refutation_times: RefutationTimes,
 }
 
 #[derive(Clone, Debug)]
@@ -37,27 +37,50 @@ impl Suspicion {
 }
 
 impl Suspicions {
-    pub(crate) fn next(&self) -> Moment {
+    /// Starts, shortens or cancels a member's suspicion timeout to match its update. `live` is the
+    /// number of live members.
+    pub(crate) fn update(&mut self, now: Moment, update: &Member, live: usize, config: &Config) {
+        self.refutation_times.observe(now, update, config.patience_max);
+        let running = &mut self.running;
+        if update.state != State::Suspect {
+            running.remove(&update.name);
+            return;
+        }
+        let min =
+            timeout_min(config, live).max(self.refutation_times.timeout_min(now, &update.name));
+        let timeout = timeout(config, min, live, update.accusers.len());
+        let (id, incarnation) = (update.id, update.incarnation);
+        let same = running.get_mut(&update.name);
+        if let Some(same) = same.filter(|s| (s.id, s.incarnation) == (id, incarnation)) {
+            same.timeout = timeout;
+            return;
+        }
+        let ping_at = now + min / 2;
+        let suspicion = Suspicion { id, incarnation, began: now, timeout, ping_at };
+        running.insert(update.name.clone(), suspicion);
+    }
+
+    pub(crate) fn next_deadline(&self) -> Moment {
         let next =
             self.running.values().map(|running| running.ping_at.min(running.deadline())).min();
         next.unwrap_or(Moment::NEVER)
     }
 
-    fn take_due_ping(&mut self, now: Moment) -> Option<String> {
+    pub(crate) fn take_due_ping(&mut self, now: Moment) -> Option<String> {
         let (name, running) =
             self.running.iter_mut().find(|(_, running)| running.ping_at <= now)?;
         running.ping_at = Moment::NEVER;
         Some(name.clone())
     }
 
-    fn take_expired(&mut self, now: Moment) -> Option<String> {
+    pub(crate) fn take_expired(&mut self, now: Moment) -> Option<String> {
         let due = self.running.iter().find(|(_, running)| running.deadline() <= now);
         let name = due.map(|(name, _)| name.clone())?;
         self.running.remove(&name);
         Some(name)
     }
 
-    pub(crate) fn extend_timeouts(&mut self, by: Duration) {
+    pub(super) fn extend_timeouts(&mut self, by: Duration) {
         for running in self.running.values_mut() {
             running.began = running.began + by;
             running.ping_at = running.ping_at + by;
@@ -84,99 +107,6 @@ fn timeout(config: &Config, min: Duration, live: usize, accusers: usize) -> Dura
     }
     let share = (confirmed as f64 + 1.0).ln() / (needed as f64 + 1.0).ln();
     min + (min * (config.suspicion_stretch - 1)).mul_f64(1.0 - share)
-}
-
-impl Gossip {
-    /// Suspects a member that failed a probe, or confirms an existing suspicion. Notifies the
-    /// suspect first (Lifeguard's Buddy System).
-    pub(crate) fn suspect(&mut self, now: Moment, name: &str, id: NodeId) {
-        let Some(member) = self.table.get(name).filter(|member| member.id == id) else { return };
-        let to = member.peer;
-        match member.state {
-            State::Suspect => {
-                let ours = [self.id];
-                self.confirm_suspicion(now, name, &ours, self.id);
-            }
-            State::Dead | State::Left => return,
-            State::Joining | State::Alive | State::Leaving => {
-                let accusers = vec![self.id];
-                let update = Member { state: State::Suspect, accusers, ..member.clone() };
-                self.stats.suspicions_raised += 1;
-                self.apply_update(now, update);
-            }
-        }
-        self.send_piggybacked(to, id, Body::Gossip);
-    }
-
-    /// Merges the accusers of a suspect, and disseminates the update if any of them is new.
-    pub(crate) fn confirm_suspicion(
-        &mut self,
-        now: Moment,
-        name: &str,
-        accusers: &[NodeId],
-        sender: NodeId,
-    ) {
-        let Some(known) = self.table.get(name) else { return };
-        let mut update = known.clone();
-        self.add_accusers(&mut update, accusers);
-        if update.accusers.len() == known.accusers.len() {
-            return self.rumors.mark_known_to(name, sender);
-        }
-        self.stats.suspicions_confirmed += 1;
-        self.table.put(update.clone());
-        self.update_suspicion(now, &update);
-        self.rumors.add(name, sender);
-        self.schedule_gossip(now);
-    }
-
-    /// Adds accusers to an update, without duplicates and only as many as affect the timeout.
-    pub(crate) fn add_accusers(&self, update: &mut Member, accusers: &[NodeId]) {
-        for accuser in accusers {
-            let full = update.accusers.len() > self.config.confirmations;
-            if !full && *accuser != update.id && !update.accusers.contains(accuser) {
-                update.accusers.push(*accuser);
-            }
-        }
-    }
-
-    /// Starts, shortens or cancels a member's suspicion timeout to match its update.
-    pub(crate) fn update_suspicion(&mut self, now: Moment, update: &Member) {
-        self.refutation_times.observe(now, update, self.config.patience_max);
-        let running = &mut self.suspicions.running;
-        if update.state != State::Suspect {
-            running.remove(&update.name);
-            return;
-        }
-        let live = self.table.live();
-        let min = timeout_min(&self.config, live)
-            .max(self.refutation_times.timeout_min(now, &update.name));
-        let timeout = timeout(&self.config, min, live, update.accusers.len());
-        let (id, incarnation) = (update.id, update.incarnation);
-        let same = running.get_mut(&update.name);
-        if let Some(same) = same.filter(|s| (s.id, s.incarnation) == (id, incarnation)) {
-            same.timeout = timeout;
-            return;
-        }
-        let ping_at = now + min / 2;
-        let suspicion = Suspicion { id, incarnation, began: now, timeout, ping_at };
-        running.insert(update.name.clone(), suspicion);
-    }
-
-    /// Declares the suspects dead that have not refuted in time. At half of the minimum timeout it
-    /// pings each suspect directly, in case the refutation missed just this node.
-    pub(crate) fn expire_suspicions(&mut self, now: Moment) {
-        while let Some(name) = self.suspicions.take_due_ping(now) {
-            if let Some(suspect) = self.table.get(&name) {
-                self.ping(now, suspect.peer, suspect.id);
-            }
-        }
-        while let Some(name) = self.suspicions.take_expired(now) {
-            let Some(member) = self.table.get(&name) else { continue };
-            let update = Member { state: State::Dead, ..member.clone() };
-            self.stats.deaths += 1;
-            self.apply_update(now, update);
-        }
-    }
 }
 
 #[cfg(test)]

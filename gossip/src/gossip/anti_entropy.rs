@@ -1,14 +1,16 @@
 //! Anti-entropy: repairs the updates that gossip missed. Two members compare the digests of their
-//! whole tables, then those of each range, and exchange the ranges that differ.
+//! whole tables, then those of each range, and exchange the ranges that differ. Dead members and
+//! seeds are pinged forever, so that a partition can heal.
 
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use rand::RngExt;
+use rand::seq::IndexedRandom;
 
+use super::Gossip;
 use crate::config::Config;
-use crate::gossip::Gossip;
 use crate::member::{Member, State};
 use crate::protocol::message::Body;
 use crate::table::{RANGES, range};
@@ -19,7 +21,7 @@ const MEMBERS_PER_DATAGRAM_MAX: usize = 24;
 
 impl Gossip {
     /// Starts an anti-entropy round with one random member.
-    pub(crate) fn start_anti_entropy(&mut self, now: Moment) {
+    pub(super) fn start_anti_entropy(&mut self, now: Moment) {
         let Config { exchange_interval, exchange_retry, .. } = self.config;
         let settled = self.is_settled();
         let next = self.with_jitter(if settled { exchange_interval } else { exchange_retry });
@@ -39,13 +41,13 @@ impl Gossip {
         self.unsettled_digest.is_none()
     }
 
-    pub(crate) fn send_digest(&mut self, to: SocketAddr, id: NodeId) {
+    pub(super) fn send_digest(&mut self, to: SocketAddr, id: NodeId) {
         let digest = self.table.digest();
         self.send_piggybacked(to, id, Body::Digest(digest));
     }
 
     /// Replies with the digests of our ranges if the sender's table differs.
-    pub(crate) fn handle_digest(&mut self, from: (SocketAddr, NodeId), digest: u64) {
+    pub(super) fn handle_digest(&mut self, from: (SocketAddr, NodeId), digest: u64) {
         if digest != self.table.digest() {
             self.send_ranges(from, false);
         }
@@ -57,7 +59,7 @@ impl Gossip {
     }
 
     /// Sends our members of the ranges that differ, and requests the sender's.
-    pub(crate) fn handle_range_digests(
+    pub(super) fn handle_range_digests(
         &mut self,
         now: Moment,
         from: (SocketAddr, NodeId),
@@ -82,7 +84,7 @@ impl Gossip {
     }
 
     /// Sends the whole table to a newcomer, our own entry first.
-    pub(crate) fn send_table(&mut self, to: (SocketAddr, NodeId), body: &Body) {
+    pub(super) fn send_table(&mut self, to: (SocketAddr, NodeId), body: &Body) {
         let members = self.table.iter().filter(|m| !self.is_us(&m.name)).cloned().collect();
         self.send(to.0, to.1, body.clone(), vec![self.me().clone()]);
         self.send_members(to, body, members);
@@ -112,5 +114,31 @@ impl Gossip {
             }
             rest = &rest[sent..];
         }
+    }
+
+    /// Pings one absent member and one seed that is not a live member. Also forgets members that
+    /// left long ago.
+    pub(super) fn reconnect(&mut self, now: Moment) {
+        let next = self.with_jitter(self.config.dead_retry);
+        self.timers.set(Timer::Reconnect, now + next);
+        let memory = self.config.left_memory;
+        self.table
+            .forget(|member| member.state == State::Left && now.since(member.since) >= memory);
+        let away =
+            self.table.iter().filter(|member| !member.state.is_live() && member.is_expected());
+        let away: Vec<_> = away.map(|member| (member.peer, member.id)).collect();
+        if let Some((to, id)) = away.choose(&mut self.rng).copied() {
+            self.ping(now, to, id);
+        }
+        if let Some(seed) = self.silent_seeds().choose(&mut self.rng).copied() {
+            self.ping(now, seed, NodeId::NONE);
+        }
+        self.request_seed_resolution();
+    }
+
+    /// The seeds that are not the address of a live member.
+    pub fn silent_seeds(&self) -> Vec<SocketAddr> {
+        let live = |seed| self.table.iter().any(|m| m.state.is_live() && m.peer == seed);
+        self.seeds.iter().copied().filter(|seed| !live(*seed)).collect()
     }
 }

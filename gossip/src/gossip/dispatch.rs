@@ -1,20 +1,82 @@
-//! Dispatch of incoming messages: first by the sender's and the receiver's cluster, then by type.
+//! Incoming datagrams: authentication, replay protection, and dispatch, first by the sender's and
+//! the receiver's cluster, then by type.
+//!
+//! An authentic datagram may be a recording, from before this instance started or from another
+//! cluster with the same key. A node id is random and used by one instance only, so a datagram
+//! addressed to our id is fresh. An unknown sender that does not address our id is challenged: it
+//! is sent the id, and its next datagram is accepted.
 
 use std::net::SocketAddr;
 
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::gossip::heartbeat::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
-use crate::gossip::join::sender_update;
-use crate::gossip::merge::Source;
-use crate::gossip::{Gossip, Phase};
+use super::merge::Source;
+use super::{Gossip, Phase};
 use crate::member::State;
-use crate::protocol::message::{Body, Message};
+use crate::protocol::auth::AuthFault;
+use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
 use crate::protocol::reject::{Malformed, Reject};
+use crate::protocol::wire::decode;
 
 impl Gossip {
-    pub(crate) fn dispatch(
+    /// Authenticates and decodes a datagram. Returns the message and its anti-replay sequence
+    /// number.
+    pub(super) fn verify_and_decode(&self, datagram: &[u8]) -> Result<(Message, u64), Reject> {
+        let (bytes, bytes_max) = (datagram.len(), self.config.datagram_bytes_max);
+        if bytes > bytes_max {
+            return Err(Reject::TooLong { bytes, bytes_max });
+        }
+        let (datagram, number) = self.authenticator.verify(datagram)?;
+        let message = decode(datagram).map_err(Reject::Malformed)?;
+        Ok((self.resolve_short_heartbeat(message)?, number))
+    }
+
+    /// Checks a message's sequence number against the sender's replay window.
+    ///
+    /// # Errors
+    ///
+    /// The message is a replay, or may be one. In the latter case its sender is challenged, which
+    /// costs one datagram.
+    pub(super) fn check_replay(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        message: &Message,
+        sequence: u64,
+    ) -> Result<(), Reject> {
+        if message.from == self.id {
+            return Err(Reject::FromOurselves);
+        }
+        self.authenticator
+            .drop_stale_windows(self.config.members_max, |id| self.table.with_id(id).is_some());
+        let fault = self.authenticator.check_replay(message.from, sequence, message.to == self.id);
+        if fault == Err(AuthFault::Undated) {
+            self.challenge(now, from, message);
+        }
+        Ok(fault?)
+    }
+
+    /// Sends an unknown sender a message that it will reply to, addressed to our id: a node without
+    /// a cluster sends another join, and a member sends an ack.
+    fn challenge(&mut self, now: Moment, from: SocketAddr, message: &Message) {
+        let is_member = message.cluster.is_some();
+        match self.phase {
+            Phase::Stopped => {}
+            // Meant for the previous node at our address. A reply would draw us into that cluster.
+            Phase::Seeking { .. } | Phase::Creating { .. }
+                if is_member && !self.concerns_us(message.to, &message.updates) => {}
+            Phase::Seeking { .. } => self.send_join(from, message.from, ClusterId::NONE),
+            // By the time the sender replies it may be in a cluster, which would make `--create`
+            // fail.
+            Phase::Creating { .. } if !is_member => {}
+            Phase::Member if !is_member => self.advertise_cluster(now, from, message.from),
+            // A sender that still addresses our previous instance learns of this one.
+            Phase::Creating { .. } | Phase::Member => self.introduce(from, message.from),
+        }
+    }
+
+    pub(super) fn dispatch(
         &mut self,
         now: Moment,
         from: SocketAddr,
@@ -45,8 +107,7 @@ impl Gossip {
             return Err(Reject::NoCluster);
         };
         self.check_addressee(message.to)?;
-        let update = sender_update(message.from, &message.from_name, &message.updates)
-            .ok_or(Reject::Malformed(Malformed::Update))?;
+        let update = message.sender_update().ok_or(Reject::Malformed(Malformed::Update))?;
         let others = message.updates.get(1..).unwrap_or(&[]);
         self.handle_bootstrap_join(now, from, update, others, *join)
     }
@@ -98,8 +159,7 @@ impl Gossip {
     ) -> Result<(), Reject> {
         match message.body {
             Body::Join(join) => {
-                let update = sender_update(message.from, &message.from_name, &message.updates)
-                    .ok_or(Reject::Malformed(Malformed::Update))?;
+                let update = message.sender_update().ok_or(Reject::Malformed(Malformed::Update))?;
                 if join.wanted_cluster == self.cluster {
                     return self.admit(now, from, update);
                 }
@@ -137,10 +197,10 @@ impl Gossip {
         }
         // Validate before merging the updates: a rejected message must change nothing.
         match message.body {
-            Body::Ack { sequence, by } if !self.probing.expects_ack(sequence, by) => {
+            Body::Ack { sequence, by } if !self.detector.expects_ack(sequence, by) => {
                 return Err(Reject::Unsolicited { from });
             }
-            Body::Nack(sequence) if !self.probing.expects_nack(sequence) => {
+            Body::Nack(sequence) if !self.detector.probes.expects_nack(sequence) => {
                 return Err(Reject::Unsolicited { from });
             }
             Body::Join(_) | Body::Refuse(_) | Body::Claim(_) => return Err(Reject::NoCluster),
@@ -168,7 +228,7 @@ impl Gossip {
                 self.send_piggybacked(from, id, Body::Ack { sequence, by: self.id });
             }
             Body::Ack { sequence, by } => self.handle_ack(now, from, sequence, by),
-            Body::Nack(_) => self.probing.count_nack(),
+            Body::Nack(_) => self.detector.probes.count_nack(),
             Body::PingRequest { sequence, target, address } => {
                 self.relay(now, (from, id, sequence), target, address);
             }
@@ -239,11 +299,11 @@ impl Gossip {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gossip::tests::{bootstrap_node, single_node_cluster};
     use crate::member::Member;
-    use crate::member::tests::{bootstrap_node, member, single_node_cluster};
+    use crate::member::tests::member;
     use crate::protocol::message::{Join, Refusal};
     use crate::protocol::wire::encode_fitting;
-    use piccolo_schema::ids::ClusterId;
 
     /// Such a message carries updates too, and the updates of a rejected message must not apply.
     #[test]
@@ -268,17 +328,17 @@ mod tests {
     #[test]
     fn an_introduction_that_marks_a_member_dead_is_not_rejected() {
         let mut gossip = single_node_cluster("me");
-        let (member_entry, now) = (member("x", 9), Moment(1));
-        gossip.merge(now, member_entry.id, vec![member_entry.clone()], Source::Gossip);
+        let (listed, now) = (member("x", 9), Moment(1));
+        gossip.merge(now, listed.id, vec![listed.clone()], Source::Gossip);
         let message = Message {
             cluster: ClusterId(7),
             from: NodeId(10),
             from_name: "x".into(),
             to: gossip.id,
-            updates: vec![Member { id: NodeId(10), generation: 2, ..member_entry.clone() }],
+            updates: vec![Member { id: NodeId(10), generation: 2, ..listed.clone() }],
             body: Body::Ping(1),
         };
-        assert_eq!(gossip.dispatch(now, member_entry.peer, message), Ok(()));
+        assert_eq!(gossip.dispatch(now, listed.peer, message), Ok(()));
         assert_eq!(gossip.table.get("x").map(|x| x.state), Some(State::Dead));
     }
 
@@ -300,6 +360,6 @@ mod tests {
         let (datagram, _) = encode_fitting(&message, 1400);
         let mapped = "[::ffff:10.0.0.9]:7380".parse().unwrap();
         assert_eq!(gossip.receive(Moment(1), mapped, &datagram), Ok(()));
-        assert_eq!(gossip.phase, Phase::Stopped, "it looks on for ever");
+        assert_eq!(gossip.phase, Phase::Stopped, "the seed's refusal is fatal");
     }
 }

@@ -10,46 +10,16 @@ use std::net::SocketAddr;
 
 use piccolo_schema::features::SHORT_HEARTBEATS;
 use piccolo_schema::ids::{ClusterId, NodeId};
-use piccolo_schema::time::Moment;
 
-use crate::Report;
+use super::Gossip;
 use crate::action::Event;
-use crate::gossip::Gossip;
-use crate::protocol::message::{Body, Message};
+use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
 use crate::protocol::reject::Reject;
-
-/// A heartbeat between two members: a request, a reply, or both.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct HeartbeatMessage {
-    /// The request.
-    pub question: Option<HeartbeatQuery>,
-    /// The reply to the receiver's request.
-    pub answer: Option<HeartbeatReply>,
-}
-
-/// A heartbeat request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct HeartbeatQuery {
-    /// The sender's time, echoed in the reply. In whole milliseconds, and not zero.
-    pub sent: Moment,
-    /// Whether a lease is requested too. It is not while the receiver fails to reply.
-    pub asks: bool,
-    /// The sender's status; `None` if the receiver already has it.
-    pub report: Option<Report>,
-}
-
-/// A heartbeat reply.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct HeartbeatReply {
-    /// When the request was sent.
-    pub sent: Moment,
-    /// The epoch of the lease granted to the receiver; zero if none is granted.
-    pub epoch: u64,
-}
+use crate::protocol::report::Report;
 
 impl Gossip {
     /// Sends a heartbeat to a member. The reply to a request arrives as
-    /// [`crate::Event::Supported`].
+    /// [`Event::Supported`].
     pub fn send_heartbeat(&mut self, to: SocketAddr, id: NodeId, beat: HeartbeatMessage) {
         let known = self.table.with_id(id);
         let reads_short = known.is_some_and(|member| member.features & SHORT_HEARTBEATS != 0);
@@ -78,17 +48,17 @@ impl Gossip {
 
     /// Turns a member's heartbeat into events for the caller.
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
-    pub(crate) fn handle_heartbeat(
+    pub(super) fn handle_heartbeat(
         &mut self,
         (address, from): (SocketAddr, NodeId),
         beat: HeartbeatMessage,
     ) {
         // The reply first: it may make a request of our own unnecessary.
         if let Some(HeartbeatReply { sent, epoch }) = beat.answer {
-            self.event(Event::Supported { by: from, sent, epoch });
+            self.outbox.event(Event::Supported { by: from, sent, epoch });
         }
         if let Some(question) = beat.question {
-            self.event(Event::Heartbeat { from, address, question });
+            self.outbox.event(Event::Heartbeat { from, address, question });
         }
     }
 
@@ -97,7 +67,7 @@ impl Gossip {
     /// # Errors
     ///
     /// The sender is not a known member, or the heartbeat is not for this instance.
-    pub(crate) fn resolve_short_heartbeat(&self, message: Message) -> Result<Message, Reject> {
+    pub(super) fn resolve_short_heartbeat(&self, message: Message) -> Result<Message, Reject> {
         let Body::ShortHeartbeat { pair_tag: tag, .. } = message.body else { return Ok(message) };
         let id_prefix = tag ^ pair_tag(NodeId::NONE, self.id, self.cluster);
         let from = self.table.with_id_prefix(id_prefix).ok_or(Reject::Nameless)?;
@@ -112,7 +82,7 @@ const fn pair_tag(from: NodeId, to: NodeId, cluster: ClusterId) -> u64 {
 }
 
 /// The upper 64 bits of an id.
-pub(crate) const fn id_prefix(id: u128) -> u64 {
+const fn id_prefix(id: u128) -> u64 {
     (id >> 64) as u64
 }
 
@@ -121,9 +91,12 @@ mod tests {
     use super::*;
     use crate::action::Action;
     use crate::gossip::merge::Source;
+    use crate::gossip::tests::single_node_cluster;
     use crate::member::Member;
-    use crate::member::tests::{member, single_node_cluster};
+    use crate::member::tests::member;
     use crate::protocol::report::tests::full_report;
+    use crate::table::Table;
+    use piccolo_schema::time::Moment;
 
     const US: NodeId = NodeId(0xa << 120 | 1);
     const OTHER: NodeId = NodeId(0xb << 120 | 1);
@@ -237,7 +210,7 @@ mod tests {
         };
         assert!(dropped(&|other| other.id = NodeId(0xc << 120)));
         assert!(dropped(&|other| other.cluster = ClusterId(0xd << 120)));
-        assert!(dropped(&|other| other.table = crate::table::Table::default()));
-        assert_eq!(deliver(&mut other, &sent).len(), 1, "but not to this one");
+        assert!(dropped(&|other| other.table = Table::default()));
+        assert_eq!(deliver(&mut other, &sent).len(), 1, "the intended instance accepts it");
     }
 }

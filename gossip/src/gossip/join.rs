@@ -1,18 +1,19 @@
-//! Joining a cluster: the newcomer's requests, and its admission or refusal by a member.
+//! The newcomer's side of a join: it looks for a cluster, chooses one, and is welcomed or refused.
+//! The member's side is in `admission.rs`.
 
-use std::cmp::Ordering;
+use std::iter;
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 use rand::seq::SliceRandom;
 
+use super::merge::Source;
+use super::{Gossip, Phase};
 use crate::action::{Event, Fatal};
-use crate::gossip::merge::Source;
-use crate::gossip::{Gossip, Phase};
+use crate::join_state::{ClusterChoice, Decision, Rank, choice_wait};
 use crate::member::{Member, State};
 use crate::protocol::message::{Body, Refusal};
-use crate::protocol::reject::Reject;
 use crate::timers::Timer;
 
 /// Maximum number of seeds and bootstrap nodes contacted in one join attempt.
@@ -23,36 +24,20 @@ const JOINS_PER_ATTEMPT_MAX: usize = 24;
 const LISTED_NODES_MAX: usize = 8;
 
 /// How many attempts a starting node makes within `create_wait`.
-const ATTEMPTS_PER_WAIT: u32 = 5;
+pub(super) const ATTEMPTS_PER_WAIT: u32 = 5;
 
 impl Gossip {
-    /// `--create`: pings the seeds to check for an existing cluster, and creates one after the
-    /// wait.
-    pub(crate) fn try_create(&mut self, now: Moment) {
-        let Phase::Creating { until } = self.phase else { return };
-        let until = until.unwrap_or(now + self.config.create_wait);
-        if self.seeds.is_empty() || now >= until {
-            return self.enter(now, self.own_cluster);
-        }
-        self.phase = Phase::Creating { until: Some(until) };
-        for seed in self.seeds.clone() {
-            self.ping(now, seed, NodeId::NONE);
-        }
-        let next = now + self.config.create_wait / ATTEMPTS_PER_WAIT;
-        self.timers.set(Timer::Create, next.min(until));
-    }
-
     /// `--join`: sends joins to the seeds and to other nodes without a cluster. Retries forever.
-    pub(crate) fn try_join(&mut self, now: Moment) {
+    pub(super) fn try_join(&mut self, now: Moment) {
         let Phase::Seeking { since } = self.phase else { return };
         self.request_seed_resolution();
-        self.drop_silent_bootstrap_nodes(now);
+        self.bootstrap.drop_silent_nodes(now, self.config.founder_silence);
         self.advance_bootstrap(now);
         self.advance_rejoin(now);
         if self.cluster.is_some() {
             return;
         }
-        self.bootstrap.contacted.clear();
+        self.bootstrap.forget_contacted();
         self.send_joins(now);
         let is_starting = now.since(since) < self.config.create_wait;
         let wait = self.config.create_wait / ATTEMPTS_PER_WAIT;
@@ -62,7 +47,7 @@ impl Gossip {
     }
 
     /// The addresses of all nodes that may know of a cluster.
-    pub(crate) fn join_addresses(&self) -> Vec<SocketAddr> {
+    pub(super) fn join_addresses(&self) -> Vec<SocketAddr> {
         let mut addresses: Vec<_> = self.seeds.clone();
         addresses.extend(self.bootstrap.addresses().chain(self.roster_addresses()));
         addresses.sort_unstable();
@@ -71,10 +56,10 @@ impl Gossip {
     }
 
     /// Sends joins to the chosen cluster and to a random sample of the other known addresses.
-    pub(crate) fn send_joins(&mut self, now: Moment) {
+    pub(super) fn send_joins(&mut self, now: Moment) {
         let mut addresses = self.join_addresses();
-        let wanted = self.wanted_cluster(now);
-        if let Some(choice) = self.chosen(now) {
+        let wanted = self.join.wanted_cluster(now, &self.config);
+        if let Some(choice) = self.join.chosen(now, &self.config) {
             addresses.retain(|address| *address != choice.by);
             self.send_join(choice.by, choice.id, wanted);
         }
@@ -86,14 +71,14 @@ impl Gossip {
 
     /// Requests to join the cluster `wanted`. If that is none, queries the receiver for its
     /// cluster.
-    pub(crate) fn send_join(&mut self, to: SocketAddr, to_id: NodeId, wanted: ClusterId) {
-        let join = self.bootstrap.join(self.expect, false, wanted);
+    pub(super) fn send_join(&mut self, to: SocketAddr, to_id: NodeId, wanted: ClusterId) {
+        let join = self.bootstrap.join(false, wanted);
         let updates = self.join_updates();
         self.send(to, to_id, Body::Join(join), updates);
     }
 
     /// The updates for a join: this node, and a few of the bootstrap nodes that it has found.
-    pub(crate) fn join_updates(&mut self) -> Vec<Member> {
+    pub(super) fn join_updates(&mut self) -> Vec<Member> {
         let mut bootstrap_nodes: Vec<Member> = self.bootstrap.members().collect();
         let (drawn, _) = bootstrap_nodes.partial_shuffle(&mut self.rng, LISTED_NODES_MAX);
         let mut updates = vec![self.me().clone()];
@@ -101,90 +86,110 @@ impl Gossip {
         updates
     }
 
-    /// Admits a newcomer, refuses it, or starts a name conflict check.
-    pub(crate) fn admit(
+    /// Whether a cluster's datagram concerns this node: it is addressed to this instance, or is
+    /// about a previous one. Pings to a previous node at our address do not, nor do updates about a
+    /// node elsewhere with our name.
+    pub(super) fn concerns_us(&self, to: NodeId, updates: &[Member]) -> bool {
+        to == self.id
+            || updates.iter().any(|update| self.is_us(&update.name) && update.peer == self.peer)
+    }
+
+    /// Handles a message that reveals a cluster while this node is in none. Delays the join
+    /// briefly, so that the other contacted nodes can advertise their clusters.
+    pub(super) fn discover_cluster(
         &mut self,
         now: Moment,
-        from: SocketAddr,
-        update: Member,
-    ) -> Result<(), Reject> {
-        let id = update.id;
-        if self.is_us(&update.name) {
-            self.refuse(from, id, Refusal::NameTaken(self.peer));
-            return Ok(());
-        }
-        if self.has_resumed_without(&update) {
-            self.refuse(from, id, Refusal::NotInRoster);
-            return Ok(());
-        }
-        let versions = self.versions();
-        if common_versions(versions, update.protocol).is_none() {
-            self.refuse(from, id, Refusal::Version(versions));
-            return Ok(());
-        }
-        let known = self.table.get(&update.name);
-        let members_max = self.config.members_max;
-        if known.is_none() && !self.table.has_room(members_max) {
-            self.refuse(from, id, Refusal::Full(u32::try_from(members_max).unwrap_or(u32::MAX)));
-            return Err(Reject::Full { members_max });
-        }
-        // A node that withdrew its join for another cluster, and then comes back, needs a new
-        // generation.
-        match known.filter(|known| known.id != id || known.said == State::Left) {
-            Some(known) if known.state.is_live() && known.peer != update.peer => {
-                let incumbent = known.id;
-                self.start_name_check(now, incumbent, update, from);
-                return Ok(());
+        by: (SocketAddr, NodeId),
+        cluster: ClusterId,
+        has_quorum: bool,
+    ) {
+        match self.phase {
+            Phase::Creating { .. } => self.stop(Event::CreateRefused { by: by.0 }),
+            Phase::Seeking { .. } => {
+                let known = self
+                    .join
+                    .chosen(now, &self.config)
+                    .is_some_and(|choice| choice.cluster == cluster);
+                if self.choose_cluster(now, by, cluster, has_quorum) && !known {
+                    self.schedule_join(now);
+                }
             }
-            Some(known) if update.cmp_instance(known) != Ordering::Greater => {
-                let generation = known.generation;
-                self.refuse(from, id, Refusal::Stale(generation));
-                return Ok(());
-            }
-            Some(_) | None => {}
+            Phase::Member | Phase::Stopped => {}
         }
-        self.name_checks.end(id);
-        self.resumed_alone = false;
-        self.merge(now, id, vec![update], Source::Gossip);
-        self.send_table((from, id), &Body::Welcome);
-        Ok(())
     }
 
-    /// Advertises this cluster to a newcomer, with the number of reachable members.
-    pub(crate) fn advertise_cluster(&mut self, now: Moment, to: SocketAddr, id: NodeId) {
-        let me = vec![self.me().clone()];
-        self.send(to, id, Body::Claim(self.quorum_size(now)), me);
+    /// Considers a cluster, and returns whether this node wants to join it.
+    pub(super) fn choose_cluster(
+        &mut self,
+        now: Moment,
+        by: (SocketAddr, NodeId),
+        cluster: ClusterId,
+        has_quorum: bool,
+    ) -> bool {
+        if self.rejects_cluster(cluster, by.0) {
+            return false;
+        }
+        let rank = Rank { is_seed: self.seeds.contains(&by.0), has_quorum };
+        match self.join.consider(now, by, cluster, rank, &self.config) {
+            Decision::Chosen => return true,
+            Decision::Replaces(earlier) => {
+                self.withdraw_join(earlier);
+                return true;
+            }
+            Decision::Rival => self.schedule_join(now),
+            Decision::SeedsConflict(choice, fatal) => {
+                self.withdraw_join(choice);
+                self.fatal(fatal);
+            }
+            Decision::Ignored => {}
+        }
+        false
     }
 
-    pub(crate) fn refuse(&mut self, to: SocketAddr, id: NodeId, why: Refusal) {
-        self.send(to, id, Body::Refuse(why), Vec::new());
+    /// Whether there is a cluster to join, in which case this node must not bootstrap one.
+    pub(super) fn has_chosen(&self, now: Moment) -> bool {
+        self.join.chosen(now, &self.config).is_some()
+    }
+
+    /// Schedules a join attempt for as soon as other seeds have had time to reply.
+    fn schedule_join(&mut self, now: Moment) {
+        self.timers.set_at_latest(Timer::Join, now + choice_wait(&self.config));
+    }
+
+    /// Sends a leave message to a cluster that may have admitted this node already, or may be
+    /// running a name conflict check for it.
+    pub(super) fn withdraw_join(&mut self, choice: ClusterChoice) {
+        let me = self.me();
+        let incarnation = me.incarnation.saturating_add(1);
+        let left = Member { incarnation, said: State::Left, state: State::Left, ..me.clone() };
+        let seeds = self.seeds.iter().filter(|seed| **seed != choice.by);
+        let seeds: Vec<_> = seeds.map(|seed| (*seed, NodeId::NONE)).collect();
+        for (to, id) in iter::once((choice.by, choice.id)).chain(seeds) {
+            self.send_as_member_of(choice.cluster, to, id, Body::Gossip, vec![left.clone()]);
+        }
     }
 
     /// Handles one part of the table from the member that admits this node. This node enters the
     /// cluster only once it has that member's own entry. Otherwise newcomers that know only each
     /// other could take themselves for the whole cluster.
-    pub(crate) fn handle_welcome(
+    pub(super) fn handle_welcome(
         &mut self,
         now: Moment,
         by: NodeId,
         cluster: ClusterId,
-        mut members: Vec<Member>,
+        members: Vec<Member>,
     ) {
-        let (sender, early) = std::mem::take(&mut self.early_welcome);
-        members.extend(early.into_iter().filter(|_| sender == by).take(self.config.members_max));
-        if !members.iter().any(|member| member.id == by) {
-            self.early_welcome = (by, members);
-            return self.timers.set_at_latest(Timer::Join, now + self.choice_wait());
-        }
+        let Some(members) = self.join.collect_welcome(by, members, self.config.members_max) else {
+            return self.schedule_join(now);
+        };
         self.enter(now, cluster);
         self.merge(now, by, members, Source::Table);
-        self.rumors.add(&self.name, self.id);
-        self.schedule_gossip(now);
+        self.requeue_own_update(now);
     }
 
     /// Handles a refused join. A name or version refusal is fatal only if it comes from an address
     /// that this node was asked to contact or has found during the bootstrap.
-    pub(crate) fn handle_refusal(
+    pub(super) fn handle_refusal(
         &mut self,
         now: Moment,
         (from, id): (SocketAddr, NodeId),
@@ -192,7 +197,9 @@ impl Gossip {
     ) {
         let is_join_address = self.join_addresses().contains(&from);
         match why {
-            Refusal::NameTaken(_) | Refusal::Version(_) if !is_join_address => self.choice = None,
+            Refusal::NameTaken(_) | Refusal::Version(_) if !is_join_address => {
+                self.join.take_choice();
+            }
             Refusal::NameTaken(by) => self.fatal(Fatal::NameTaken { by }),
             Refusal::Version(theirs) => {
                 let ours = self.me().protocol;
@@ -203,30 +210,99 @@ impl Gossip {
                 let mut update = self.me().clone();
                 update.generation = update.generation.max(generation.saturating_add(1));
                 self.apply_update(now, update);
-                self.send_join(from, id, self.wanted_cluster(now));
+                self.send_join(from, id, self.join.wanted_cluster(now, &self.config));
             }
             // Keep retrying: removing dead members makes room.
-            Refusal::Full(members_max) => self.event(Event::Full { by: from, members_max }),
+            Refusal::Full(members_max) => self.outbox.event(Event::Full { by: from, members_max }),
         }
     }
-}
-
-/// The intersection of two ranges of protocol versions, if it is not empty.
-pub(crate) fn common_versions(a: (u16, u16), b: (u16, u16)) -> Option<(u16, u16)> {
-    let (oldest, newest) = (a.0.max(b.0), a.1.min(b.1));
-    (oldest <= newest).then_some((oldest, newest))
-}
-
-/// The sender's own update, which must come first in a join.
-pub(crate) fn sender_update(from: NodeId, name: &str, updates: &[Member]) -> Option<Member> {
-    let update = updates.first().filter(|update| update.id == from && update.name == name)?;
-    (update.state < State::Suspect).then(|| update.clone())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::tests::{bootstrap_node, member};
+    use crate::gossip::tests::bootstrap_node;
+    use crate::member::tests::member;
+    use std::time::Duration;
+
+    const BY: ([u8; 4], u16) = ([10, 0, 0, 9], 7380);
+
+    /// A node that has found a cluster waits to be admitted, and does not bootstrap another one in
+    /// the meantime. It does not wait forever, though.
+    #[test]
+    fn no_bootstrap_happens_while_a_cluster_is_known() {
+        let mut gossip = bootstrap_node("me");
+        gossip.bootstrap.expect = 1;
+        let by = (SocketAddr::from(BY), NodeId(9));
+        gossip.discover_cluster(Moment(1), by, ClusterId(7), true);
+        let end = Moment(1) + gossip.config.founder_silence;
+        let mut now = Moment(1);
+        while now < end {
+            gossip.advance(now);
+            assert!(!gossip.cluster().is_some(), "after {now:?}");
+            now = now + Duration::from_millis(100);
+        }
+        gossip.advance(now + gossip.config.join_retry * 2);
+        assert!(gossip.cluster().is_some(), "the node waits forever");
+    }
+
+    /// A seed's cluster is preferred over one learned from a stray message, in either order.
+    #[test]
+    fn the_cluster_of_a_seed_is_preferred() {
+        let (seed, stray) = ((SocketAddr::from(BY), NodeId(9)), ([10, 0, 0, 8], 7380));
+        let stray = (SocketAddr::from(stray), NodeId(8));
+        for first in [seed, stray] {
+            let mut gossip = bootstrap_node("me");
+            gossip.set_seeds(&[seed.0]);
+            for by in [first, seed, stray] {
+                gossip.choose_cluster(Moment(1), by, ClusterId(by.1.0), true);
+            }
+            assert_eq!(gossip.join.wanted_cluster(Moment(1), &gossip.config), ClusterId(9));
+        }
+        let mut gossip = bootstrap_node("me");
+        gossip.set_seeds(&[seed.0, stray.0]);
+        let wait = choice_wait(&gossip.config);
+        let at = |tenths: u32| Moment(1) + wait * tenths / 10;
+        for (time, by, wanted_cluster) in
+            [(0, seed, 9), (1, stray, 0), (2, stray, 0), (10, seed, 0)]
+        {
+            gossip.choose_cluster(at(time), by, ClusterId(by.1.0), true);
+            assert_eq!(
+                gossip.join.wanted_cluster(at(time), &gossip.config),
+                ClusterId(wanted_cluster)
+            );
+            assert_ne!(gossip.phase, Phase::Stopped, "the first cluster has not replied again");
+        }
+        gossip.choose_cluster(at(11), seed, ClusterId(9), true);
+        assert_eq!(gossip.phase, Phase::Stopped, "the seeds are in two live clusters");
+    }
+
+    /// The first cluster goes silent, so it is defunct and the second one is chosen.
+    #[test]
+    fn the_second_cluster_is_chosen_once_the_first_is_silent() {
+        let (old, new) = ((SocketAddr::from(BY), NodeId(9)), ([10, 0, 0, 8], 7380));
+        let new = (SocketAddr::from(new), NodeId(8));
+        let mut gossip = bootstrap_node("me");
+        gossip.set_seeds(&[old.0, new.0]);
+        assert!(gossip.choose_cluster(Moment(1), old, ClusterId(7), true));
+        let end = Moment(1) + gossip.config.founder_silence;
+        assert!(!gossip.choose_cluster(Moment(2), new, ClusterId(8), true));
+        assert!(gossip.has_chosen(Moment(2)), "the node must not bootstrap a third cluster");
+        assert!(gossip.choose_cluster(end, new, ClusterId(8), true));
+        assert_eq!(gossip.join.wanted_cluster(end, &gossip.config), ClusterId(8));
+    }
+
+    /// When all nodes restart into a new cluster, an address advertises it soon after the old one.
+    #[test]
+    fn the_choice_follows_an_address_that_changes_its_cluster() {
+        let by = (SocketAddr::from(BY), NodeId(9));
+        let mut gossip = bootstrap_node("me");
+        gossip.set_seeds(&[by.0]);
+        for (cluster, id) in [(7, 9), (8, 10)] {
+            assert!(gossip.choose_cluster(Moment(1), (by.0, NodeId(id)), ClusterId(cluster), true));
+            assert_eq!(gossip.join.wanted_cluster(Moment(1), &gossip.config), ClusterId(cluster));
+        }
+    }
 
     /// Otherwise a newcomer can recreate slots empty that the creator serves (3 of 2000 simulated
     /// clusters).

@@ -1,9 +1,29 @@
-//! Graceful leave.
+//! Leaving a cluster: gracefully, or by an operator's removal of a member that will not come back.
 
 use piccolo_schema::time::Moment;
 
-use crate::gossip::{Gossip, Phase};
+use super::{Gossip, Phase};
 use crate::member::{Member, State};
+use crate::protocol::message::Body;
+use crate::timers::Timer;
+
+/// Number of datagrams that carry a leave message: to as many members, or repeatedly to fewer. The
+/// leave goes unnoticed only if all of them are lost.
+const LEAVE_DATAGRAMS: usize = 8;
+
+/// Why a member was not removed. Nothing changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RemoveError {
+    /// No member has that name.
+    #[error("no member has that name")]
+    Unknown,
+    /// The member is live, so it must leave by itself.
+    #[error("it is not dead: let it leave, or stop it first")]
+    Live,
+    /// It has left, or was removed before.
+    #[error("it has left already")]
+    Gone,
+}
 
 impl Gossip {
     /// Announces that this node is about to leave, so that others take over its work. It stays a
@@ -23,15 +43,51 @@ impl Gossip {
         if self.phase == Phase::Member {
             self.announce_state(now, State::Left);
             self.send_leave();
-        } else if let (Phase::Seeking { .. }, Some(choice)) = (self.phase, self.choice.take()) {
+        } else if let (Phase::Seeking { .. }, Some(choice)) = (self.phase, self.join.take_choice())
+        {
             self.withdraw_join(choice);
         }
         self.phase = Phase::Stopped;
+    }
+
+    /// Sends our final update to several members.
+    fn send_leave(&mut self) {
+        let last = self.me().clone();
+        let recipients = self.random_peers(LEAVE_DATAGRAMS, |_| true);
+        for (to, id) in
+            recipients.iter().cycle().take(recipients.len().max(LEAVE_DATAGRAMS)).copied()
+        {
+            self.send(to, id, Body::Gossip, vec![last.clone()]);
+        }
     }
 
     /// Turns a permanent leave into a stop for a restart, because this node's disk has data that
     /// others may need.
     pub fn stay_expected(&mut self, now: Moment) {
         self.announce_update(now, Member { returns: true, ..self.me().clone() }, State::Leaving);
+    }
+
+    /// Permanently removes a dead member, or one that has stopped for a restart, and frees its
+    /// name. Its id never becomes a member again: if that instance reconnects, it is notified and
+    /// stops.
+    ///
+    /// # Errors
+    ///
+    /// Why the member was not removed. Nothing has changed.
+    pub fn remove(&mut self, now: Moment, name: &str) -> Result<(), RemoveError> {
+        let member = self.table.get(name).ok_or(RemoveError::Unknown)?;
+        // A removal differs from a graceful leave in that `said` is not `Left`.
+        let update = match member.state {
+            State::Dead => Member { state: State::Left, ..member.clone() },
+            State::Left if member.has_stopped() => {
+                Member { said: State::Leaving, ..member.clone() }
+            }
+            State::Left => return Err(RemoveError::Gone),
+            _ => return Err(RemoveError::Live),
+        };
+        self.apply_update(now, update);
+        // Gossip at once: the operator gets a success reply, and may stop this node next.
+        self.timers.set_at_latest(Timer::Gossip, now);
+        Ok(())
     }
 }

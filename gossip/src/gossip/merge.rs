@@ -6,11 +6,10 @@ use std::cmp::Ordering;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use super::Gossip;
 use crate::action::{Event, Fatal};
-use crate::gossip::Gossip;
 use crate::member::{Member, State};
 use crate::protocol::message::Body;
-use crate::timers::Timer;
 
 /// How an update arrived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +23,7 @@ pub(crate) enum Source {
 
 impl Gossip {
     /// Applies the updates that override the table's entries.
-    pub(crate) fn merge(
+    pub(super) fn merge(
         &mut self,
         now: Moment,
         sender: NodeId,
@@ -73,14 +72,14 @@ impl Gossip {
         self.add_accusers(&mut update, &accusers);
         let name = update.name.clone();
         self.apply_update(now, update);
-        self.rumors.mark_known_to(&name, sender);
+        self.retransmits.mark_known_to(&name, sender);
     }
 
     /// Handles another member's table that lists a live member as dead. Such an entry often dates
     /// from a partition, in which each side declared the whole other side dead. So the update is
     /// not disseminated: the member is probed next, and is sent the update so that it can refute.
     fn verify_reported_death(&mut self, update: Member) {
-        self.probing.probe_next(&update.name);
+        self.detector.probes.probe_next(&update.name);
         self.send(update.peer, update.id, Body::Gossip, vec![update]);
     }
 
@@ -96,7 +95,7 @@ impl Gossip {
         }
         let name = update.name.clone();
         self.apply_update(now, update);
-        self.rumors.mark_known_to(&name, sender);
+        self.retransmits.mark_known_to(&name, sender);
     }
 
     /// Handles an update about this node's name, and refutes it if it is wrong.
@@ -110,7 +109,7 @@ impl Gossip {
                 Ordering::Greater if update.state == State::Left => self.fatal(Fatal::Removed),
                 Ordering::Greater => {
                     self.stats.refutations += 1;
-                    self.degrade_local_health(1);
+                    self.detector.health.degrade(1);
                     self.refute(now, update.generation, update.incarnation);
                 }
                 // Already refuted, but the sender has missed the refutation.
@@ -132,12 +131,6 @@ impl Gossip {
         }
     }
 
-    /// Queues our own entry for dissemination again.
-    pub(crate) fn requeue_own_update(&mut self, now: Moment) {
-        self.rumors.add(&self.name, self.id);
-        self.schedule_gossip(now);
-    }
-
     /// Reissues our own entry with a generation and incarnation that override the given ones.
     fn refute(&mut self, now: Moment, generation: u64, incarnation: u32) {
         let mut update = self.me().clone();
@@ -147,12 +140,12 @@ impl Gossip {
     }
 
     /// Announces a new state of this node.
-    pub(crate) fn announce_state(&mut self, now: Moment, said: State) {
+    pub(super) fn announce_state(&mut self, now: Moment, said: State) {
         self.announce_update(now, self.me().clone(), said);
     }
 
     /// Announces `update` as our own entry, in the given state and with the next incarnation.
-    pub(crate) fn announce_update(&mut self, now: Moment, mut update: Member, said: State) {
+    pub(super) fn announce_update(&mut self, now: Moment, mut update: Member, said: State) {
         update.incarnation = update.incarnation.saturating_add(1);
         (update.said, update.state) = (said, said);
         self.apply_update(now, update);
@@ -160,15 +153,15 @@ impl Gossip {
 
     /// Stores an update in the table, notifies the caller of the change, and queues the update for
     /// dissemination. The only place where a member's state changes.
-    pub(crate) fn apply_update(&mut self, now: Moment, mut update: Member) {
+    pub(super) fn apply_update(&mut self, now: Moment, mut update: Member) {
         if update.state != State::Suspect {
             update.accusers.clear();
         }
         let known = self.table.get(&update.name).cloned();
         let was_live = known.as_ref().is_some_and(|known| known.state.is_live());
         match (was_live, update.state.is_live()) {
-            (false, true) => self.probing.add_to_round(&update.name, &mut self.rng),
-            (true, false) => self.probing.remove_from_round(&update.name),
+            (false, true) => self.detector.probes.add_to_round(&update.name, &mut self.rng),
+            (true, false) => self.detector.probes.remove_from_round(&update.name),
             _ => {}
         }
         let same = known.as_ref().filter(|known| known.id == update.id);
@@ -185,21 +178,14 @@ impl Gossip {
         if let Some(old) = superseded {
             let was = Some(old.state);
             let member = Box::new(Member { state: State::Dead, since: now, ..old });
-            self.event(Event::Changed { member, was });
+            self.outbox.event(Event::Changed { member, was });
         }
         self.table.put(update.clone());
-        self.update_suspicion(now, &update);
-        self.rumors.add(&update.name, update.id);
+        self.detector.suspicions.update(now, &update, self.table.live(), &self.config);
+        self.retransmits.add(&update.name, update.id);
         self.schedule_gossip(now);
         if changed {
-            self.event(Event::Changed { member: Box::new(update), was });
-        }
-    }
-
-    /// Schedules a gossip round, unless one is scheduled or this node is in no cluster.
-    pub(crate) fn schedule_gossip(&mut self, now: Moment) {
-        if self.cluster.is_some() {
-            self.timers.set_at_latest(Timer::Gossip, now + self.config.gossip_interval);
+            self.outbox.event(Event::Changed { member: Box::new(update), was });
         }
     }
 }
@@ -207,9 +193,10 @@ impl Gossip {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::RemoveError;
     use crate::action::Action;
-    use crate::member::tests::{member, single_node_cluster};
+    use crate::gossip::leave::RemoveError;
+    use crate::gossip::tests::single_node_cluster;
+    use crate::member::tests::member;
     use proptest::prelude::*;
 
     /// Updates that correct nodes could issue about two instances of one name.
@@ -254,12 +241,16 @@ mod tests {
             while gossip.next_action().is_some() {}
             gossip.merge(Moment(2), NodeId(9), vec![dead.clone()], source);
             assert_eq!(gossip.table.get("x").map(|x| x.state), Some(state));
-            let told = std::iter::from_fn(|| gossip.next_action());
-            let told = told.filter(|action| match action {
+            let sent = std::iter::from_fn(|| gossip.next_action());
+            let sent = sent.filter(|action| match action {
                 Action::Send { to, .. } => *to == dead.peer,
                 _ => false,
             });
-            assert_eq!(told.count(), usize::from(source == Source::Table), "it may refute");
+            assert_eq!(
+                sent.count(),
+                usize::from(source == Source::Table),
+                "the member gets a chance to refute"
+            );
         }
     }
 

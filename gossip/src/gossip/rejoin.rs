@@ -8,12 +8,13 @@ use piccolo_schema::features::{KEPT_DIRECTORY, RESTARTED_WITH_WAL};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
+use super::{Gossip, Phase};
 use crate::action::{Event, Fatal};
-use crate::gossip::{Gossip, Phase};
+use crate::join_state::Rejoin;
 use crate::member::{Member, State, UNKNOWN_PORT};
 use crate::protocol::message::{Body, Message, Refusal};
 use crate::protocol::report::Report;
-use crate::roster::{Rejoin, Roster, RosterEntry, RosterStatus};
+use crate::roster::{Roster, RosterEntry, RosterStatus};
 use crate::timers::{Timer, Timers};
 
 impl Gossip {
@@ -43,11 +44,11 @@ impl Gossip {
         let entries = if brings_entries { RESTARTED_WITH_WAL } else { 0 };
         let features = self.me().features | KEPT_DIRECTORY | entries;
         self.table.put(Member { features, ..self.me().clone() });
-        (self.expect, self.own_cluster) = (0, ClusterId::NONE);
+        (self.bootstrap.expect, self.own_cluster) = (0, ClusterId::NONE);
         self.phase = Phase::Seeking { since: now };
         self.timers = Timers::new();
         self.timers.set(Timer::Join, now);
-        self.rejoin = Some(Rejoin { roster, since: None });
+        self.join.rejoin = Some(Rejoin { roster, since: None });
     }
 
     /// Notifies the roster's members that this node is replaying its WAL, during which it must not
@@ -71,41 +72,36 @@ impl Gossip {
     }
 
     fn announce_replay_to(&mut self, now: Moment, address: SocketAddr, id: NodeId) {
-        let Some(cluster) = self.rejoin.as_ref().map(|rejoin| rejoin.roster.cluster) else {
+        let Some(cluster) = self.join.rejoin.as_ref().map(|rejoin| rejoin.roster.cluster) else {
             return;
         };
-        let own = std::mem::replace(&mut self.cluster, cluster);
         let report = Report { loading: true, ..Report::default() };
-        self.send(
-            address,
-            id,
-            Body::LongHeartbeat { sent: now, requests_lease: false, report },
-            Vec::new(),
-        );
-        self.cluster = own;
+        let body = Body::LongHeartbeat { sent: now, requests_lease: false, report };
+        self.send_as_member_of(cluster, address, id, body, Vec::new());
     }
 
     /// Emits an event if the message is a [WAL replay announcement](Self::announce_replay).
-    pub(crate) fn detect_replay_announcement(&mut self, message: &Message) {
+    pub(super) fn detect_replay_announcement(&mut self, message: &Message) {
         if let Body::LongHeartbeat { report: Report { loading: true, .. }, .. } = message.body
             && let Some(known) = self.table.get(&message.from_name)
             && known.id != message.from
             && known.is_expected()
         {
-            self.event(Event::Replaying { former: known.id });
+            self.outbox.event(Event::Replaying { former: known.id });
         }
     }
 
     /// The last known addresses of the roster's members.
-    pub(crate) fn roster_addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        let expected = self.rejoin.iter().flat_map(|rejoin| rejoin.roster.expected());
+    pub(super) fn roster_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let expected = self.join.rejoin.iter().flat_map(|rejoin| rejoin.roster.expected());
         expected.map(|listed| listed.peer).filter(|peer| *peer != self.peer)
     }
 
     /// Enters the roster's cluster once its members have had time to reply.
-    pub(crate) fn advance_rejoin(&mut self, now: Moment) {
+    pub(super) fn advance_rejoin(&mut self, now: Moment) {
         let has_found_cluster = self.has_chosen(now);
-        let Some(Rejoin { roster, since }) = self.rejoin.as_mut().filter(|_| !has_found_cluster)
+        let Some(Rejoin { roster, since }) =
+            self.join.rejoin.as_mut().filter(|_| !has_found_cluster)
         else {
             return;
         };
@@ -125,8 +121,7 @@ impl Gossip {
     }
 
     /// Adds the roster's members to the table, as updates that any other update overrides.
-    pub(crate) fn load_roster_members(&mut self, now: Moment) {
-        let Some(Rejoin { roster, .. }) = self.rejoin.take() else { return };
+    pub(super) fn load_roster_members(&mut self, now: Moment, roster: Roster) {
         for RosterEntry { name, id, generation, peer, features, fate } in roster.members {
             let (state, said) = match fate {
                 RosterStatus::Expected => (State::Dead, State::Joining),
@@ -173,11 +168,11 @@ impl Gossip {
     }
 
     /// Whether `cluster` differs from the roster's cluster. Emits an event if a seed is in it.
-    pub(crate) fn rejects_cluster(&mut self, cluster: ClusterId, by: SocketAddr) -> bool {
+    pub(super) fn rejects_cluster(&mut self, cluster: ClusterId, by: SocketAddr) -> bool {
         let rejects_cluster =
-            self.rejoin.as_ref().is_some_and(|rejoin| rejoin.roster.cluster != cluster);
+            self.join.rejoin.as_ref().is_some_and(|rejoin| rejoin.roster.cluster != cluster);
         if rejects_cluster && self.seeds.contains(&by) {
-            self.event(Event::ForeignSeed { cluster, by });
+            self.outbox.event(Event::ForeignSeed { cluster, by });
         }
         rejects_cluster
     }
@@ -185,7 +180,7 @@ impl Gossip {
     /// Whether the update is about a node that returns with stored entries, which the cluster
     /// neither waited for nor abandoned. This node then serves from an older roster, and would
     /// overwrite them.
-    pub(crate) fn has_resumed_without(&self, update: &Member) -> bool {
+    pub(super) fn has_resumed_without(&self, update: &Member) -> bool {
         let comes_back =
             update.state == State::Joining && update.features & RESTARTED_WITH_WAL != 0;
         comes_back && self.me().said != State::Joining && self.table.get(&update.name).is_none()
@@ -193,7 +188,7 @@ impl Gossip {
 
     /// Prevents two parts of a cluster from merging if one has resumed from a stale roster, so that
     /// an operator decides whose data to keep. Returns whether that has consumed the message.
-    pub(crate) fn prevent_stale_merge(&mut self, by: SocketAddr, message: &Message) -> bool {
+    pub(super) fn prevent_stale_merge(&mut self, by: SocketAddr, message: &Message) -> bool {
         let is_unknown = |name| self.table.get(name).is_none();
         let mut updates = message.updates.iter();
         if self.resumed_alone

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
+use std::hash::Hasher;
 
 use piccolo_schema::ids::NodeId;
 use siphasher::sip128::{Hasher128, SipHasher24};
-use std::hash::Hasher;
+use subtle::ConstantTimeEq;
 
 /// Bytes that authentication adds to a datagram: the sequence number and the MAC.
 pub const AUTH_BYTES: usize = 8 + MAC_BYTES;
@@ -124,11 +125,7 @@ impl Keys {
 
     /// Whether a MAC was made with one of the keys. Compares in constant time.
     pub fn verify(&self, purpose: u8, message: &[u8], given: &[u8]) -> bool {
-        self.keys.iter().any(|key| {
-            let expected = mac(key, purpose, message);
-            given.len() == expected.len()
-                && expected.iter().zip(given).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
-        })
+        self.keys.iter().any(|key| mac(key, purpose, message).ct_eq(given).into())
     }
 }
 
@@ -287,129 +284,4 @@ impl ReplayWindow {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-    use std::collections::BTreeSet;
-
-    const OLD: &str = "000102030405060708090a0b0c0d0e0f";
-    const NEW: &str = "f00102030405060708090a0b0c0d0e0f";
-
-    fn authenticator(text: &str) -> Authenticator {
-        Authenticator { keys: Some(Keys::parse(text).unwrap()), ..Authenticator::default() }
-    }
-
-    #[test]
-    fn the_mac_is_that_of_the_reference() {
-        // Source: the vectors of SipHash's authors for 128 bits, key 00 to 0f, messages 00 01 ..
-        let key: [u8; 16] = std::array::from_fn(|index| index as u8);
-        let reference = |length: u8| {
-            let mut hasher = SipHasher24::new_with_key(&key);
-            hasher.write(&(0..length).collect::<Vec<u8>>());
-            hasher.finish128().as_bytes()
-        };
-        let expected = [
-            0xa3, 0x81, 0x7f, 0x04, 0xba, 0x25, 0xa8, 0xe6, 0x6d, 0xf6, 0x72, 0x14, 0xc7, 0x55,
-            0x02, 0x93,
-        ];
-        assert_eq!(reference(0), expected);
-    }
-
-    #[test]
-    fn a_signed_datagram_verifies_and_a_modified_one_does_not() {
-        let mut sender = authenticator(OLD);
-        let mut datagram = b"news".to_vec();
-        sender.sign(&mut datagram);
-        assert_eq!(datagram.len(), 4 + AUTH_BYTES);
-        assert_eq!(authenticator(OLD).verify(&datagram), Ok((&b"news"[..], 1)));
-        assert_eq!(authenticator(NEW).verify(&datagram), Err(AuthFault::Key));
-        for at in 0..datagram.len() {
-            let mut changed = datagram.clone();
-            changed[at] ^= 1;
-            assert_eq!(authenticator(OLD).verify(&changed), Err(AuthFault::Key), "byte {at}");
-            assert_eq!(
-                authenticator(OLD).verify(&datagram[..at]),
-                Err(AuthFault::Key),
-                "cut at {at}"
-            );
-        }
-        assert_eq!(authenticator(OLD).verify(b"news"), Err(AuthFault::Key), "without a seal");
-    }
-
-    #[test]
-    fn keys_rotate_while_nodes_hold_two() {
-        let old_first = format!("{OLD}\n{NEW} # next\n\n");
-        let new_first = format!("{NEW}\n{OLD}\n");
-        let stages = [OLD, &old_first, &new_first, NEW];
-        for pair in stages.windows(2) {
-            for (from, to) in [(pair[0], pair[1]), (pair[1], pair[0])] {
-                let mut datagram = b"news".to_vec();
-                authenticator(from).sign(&mut datagram);
-                assert!(authenticator(to).verify(&datagram).is_ok(), "{from} to {to}");
-            }
-        }
-    }
-
-    #[test]
-    fn keys_are_one_or_two_of_32_hexadecimal_digits() {
-        assert_eq!(Keys::parse("# none\n"), Err(KeyFault::Count { count: 0 }));
-        let three = [OLD, NEW, OLD].join("\n");
-        assert_eq!(Keys::parse(&three), Err(KeyFault::Count { count: 3 }));
-        let twice = format!("{OLD}\n\n{}\n", OLD.to_uppercase());
-        assert_eq!(Keys::parse(&twice), Err(KeyFault::Same { line: 3 }));
-        let bad =
-            [&OLD[1..], "g00102030405060708090a0b0c0d0e0f", "+00102030405060708090a0b0c0d0e0f"];
-        for bad in bad {
-            assert_eq!(Keys::parse(&format!("\n{bad}")), Err(KeyFault::Line { line: 2 }));
-        }
-        let shown = format!("{:?}", Keys::parse(OLD).unwrap());
-        assert_eq!(shown, "Keys(1)", "a key must not be shown");
-    }
-
-    #[test]
-    fn fingerprints_tell_keys_apart_and_do_not_show_them() {
-        let both = Keys::parse(&format!("{OLD}\n{NEW}")).unwrap().fingerprints();
-        let alone = |text| Keys::parse(text).unwrap().fingerprints();
-        assert_eq!(both, [alone(OLD), alone(NEW)].concat());
-        assert_ne!(both[0], both[1]);
-        assert!(both.iter().all(|print| print.len() == 8 && !OLD.contains(print)), "{both:?}");
-        // Pinned: nodes of different versions are compared by it while a key is replaced.
-        assert_eq!(alone(OLD), ["337aac0f"]);
-    }
-
-    #[test]
-    fn an_unknown_sender_is_accepted_only_if_it_addresses_our_id() {
-        let mut authenticator = authenticator(OLD);
-        assert_eq!(authenticator.check_replay(NodeId(7), 3, false), Err(AuthFault::Undated));
-        assert_eq!(authenticator.check_replay(NodeId(7), 4, true), Ok(()));
-        assert_eq!(
-            authenticator.check_replay(NodeId(7), 5, false),
-            Ok(()),
-            "its numbers are known now"
-        );
-        for passed in [4, 3, 1, 0] {
-            let fault = Err(AuthFault::Replayed);
-            assert_eq!(authenticator.check_replay(NodeId(7), passed, true), fault, "{passed}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn each_sequence_number_is_accepted_once(
-            steps in prop::collection::vec(prop_oneof![0..40_u64, 0..3000_u64], 1..400),
-        ) {
-            let mut authenticator = authenticator(OLD);
-            prop_assert!(authenticator.check_replay(NodeId(7), 1, true).is_ok());
-            let (mut taken, mut highest) = (BTreeSet::from([0, 1]), 1);
-            for (index, step) in steps.into_iter().enumerate() {
-                let number = if index % 3 == 0 { highest + step } else {
-                    u64::saturating_sub(highest, step)
-                };
-                let old = u64::saturating_sub(highest, number) >= WINDOW_BITS;
-                let fresh = !old && taken.insert(number);
-                highest = highest.max(number);
-                prop_assert_eq!(authenticator.check_replay(NodeId(7), number, true).is_ok(), fresh);
-            }
-        }
-    }
-}
+mod tests;

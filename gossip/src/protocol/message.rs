@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::gossip::heartbeat::HeartbeatMessage;
-use crate::member::Member;
-use crate::protocol::report::Report;
+use super::report::Report;
+use crate::member::{Member, State};
 use crate::table::RANGES;
 
 /// One datagram.
@@ -25,6 +24,15 @@ pub(crate) struct Message {
     pub(crate) updates: Vec<Member>,
     /// The type of the message, with its fields.
     pub(crate) body: Body,
+}
+
+impl Message {
+    /// The sender's own update, which must come first in a join or an introduction.
+    pub(crate) fn sender_update(&self) -> Option<Member> {
+        let update = self.updates.first()?;
+        let is_about_sender = update.id == self.from && update.name == self.from_name;
+        (is_about_sender && update.state < State::Suspect).then(|| update.clone())
+    }
 }
 
 /// The part of a message other than the piggybacked updates.
@@ -60,8 +68,8 @@ pub(crate) enum Body {
     /// The long-form reply to the heartbeat sent at `sent`. Grants a lease under `epoch`, unless
     /// that is zero.
     LongHeartbeatReply { sent: Moment, epoch: u64 },
-    /// A heartbeat request, a reply or both in the short form, for members that support it. `pair`
-    /// replaces the ids of sender, receiver and cluster.
+    /// A heartbeat request, a reply or both in the short form, for members that support it.
+    /// `pair_tag` replaces the ids of sender, receiver and cluster.
     ShortHeartbeat { pair_tag: u64, beat: HeartbeatMessage },
     /// To a member of another cluster: the sender's cluster lists the receiver too, as in the first
     /// update. To a node without a cluster: advertises the sender's cluster, and the first update
@@ -107,4 +115,33 @@ pub(crate) enum Refusal {
     Full(u32),
     /// The newcomer returns with stored entries, but the cluster resumed from rosters without it.
     NotInRoster,
+}
+
+/// A heartbeat between two members: a request, a reply, or both.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct HeartbeatMessage {
+    /// The request.
+    pub question: Option<HeartbeatQuery>,
+    /// The reply to the receiver's request.
+    pub answer: Option<HeartbeatReply>,
+}
+
+/// A heartbeat request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HeartbeatQuery {
+    /// The sender's time, echoed in the reply. In whole milliseconds, and not zero.
+    pub sent: Moment,
+    /// Whether a lease is requested too. It is not while the receiver fails to reply.
+    pub asks: bool,
+    /// The sender's status; `None` if the receiver already has it.
+    pub report: Option<Report>,
+}
+
+/// A heartbeat reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HeartbeatReply {
+    /// When the request was sent.
+    pub sent: Moment,
+    /// The epoch of the lease granted to the receiver; zero if none is granted.
+    pub epoch: u64,
 }

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
 
-use crate::TextFault;
+use super::auth::AuthFault;
+use crate::member::TextFault;
 
 /// Why a datagram was dropped. The fault is always the sender's or the network's, so the caller
 /// continues. [`Stats`](crate::Stats) counts rejects. The member table is unchanged.
@@ -67,7 +68,7 @@ pub enum Reject {
     },
     /// Not signed with a cluster key, or possibly a replay.
     #[error("not authentic: {0}")]
-    Unauthentic(#[from] crate::AuthFault),
+    Unauthentic(#[from] AuthFault),
     /// This node has left or stopped.
     #[error("this node has left")]
     Stopped,

@@ -1,0 +1,71 @@
+//! The helper's side of an indirect probe: the pings sent for SWIM's ping-req, and the deadlines of
+//! Lifeguard's nacks.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+/// Maximum number of relayed pings that await an ack. The oldest is dropped first.
+pub(crate) const RELAYS_MAX: usize = 256;
+
+/// The sender of a ping-req: its address, its id and its sequence number.
+pub(crate) type Requester = (SocketAddr, NodeId, u32);
+
+/// Pings sent on behalf of other members, oldest first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Relays {
+    waiting: VecDeque<Relay>,
+}
+
+#[derive(Clone, Debug)]
+struct Relay {
+    sequence: u32,
+    target: NodeId,
+    requester: Requester,
+    /// When to send the requester a nack; never once it is sent.
+    nack_at: Moment,
+}
+
+impl Relays {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Whether this ack from `by` is expected.
+    pub(super) fn expects_ack(&self, sequence: u32, by: NodeId) -> bool {
+        self.waiting.iter().any(|relay| (relay.sequence, relay.target) == (sequence, by))
+    }
+
+    /// Removes the relayed ping that this ack answers, and returns its requester.
+    pub(super) fn take_requester(&mut self, sequence: u32, by: NodeId) -> Option<Requester> {
+        let found = self.waiting.iter().position(|r| (r.sequence, r.target) == (sequence, by))?;
+        self.waiting.remove(found).map(|relay| relay.requester)
+    }
+
+    pub(crate) fn add(
+        &mut self,
+        sequence: u32,
+        target: NodeId,
+        requester: Requester,
+        nack_at: Moment,
+    ) {
+        if self.waiting.len() >= RELAYS_MAX {
+            self.waiting.pop_front();
+        }
+        self.waiting.push_back(Relay { sequence, target, requester, nack_at });
+    }
+
+    /// Returns a requester whose nack is due, and marks the nack as sent.
+    pub(crate) fn take_due_nack(&mut self, now: Moment) -> Option<Requester> {
+        let relay = self.waiting.iter_mut().find(|relay| relay.nack_at <= now)?;
+        relay.nack_at = Moment::NEVER;
+        Some(relay.requester)
+    }
+
+    pub(crate) fn next_deadline(&self) -> Moment {
+        self.waiting.iter().map(|relay| relay.nack_at).min().unwrap_or(Moment::NEVER)
+    }
+}

@@ -1,0 +1,135 @@
+//! The member's side of a join: it admits the newcomer, refuses it, or first runs a
+//! [name conflict check](crate::name_checks).
+
+use std::cmp::Ordering;
+use std::net::SocketAddr;
+
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::Gossip;
+use super::merge::Source;
+use crate::member::{Member, State, common_versions};
+use crate::name_checks::CheckStep;
+use crate::protocol::message::{Body, Refusal};
+use crate::protocol::reject::Reject;
+use crate::timers::Timer;
+
+impl Gossip {
+    /// Admits a newcomer, refuses it, or starts a name conflict check.
+    pub(super) fn admit(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        update: Member,
+    ) -> Result<(), Reject> {
+        let id = update.id;
+        if self.is_us(&update.name) {
+            self.refuse(from, id, Refusal::NameTaken(self.peer));
+            return Ok(());
+        }
+        if self.has_resumed_without(&update) {
+            self.refuse(from, id, Refusal::NotInRoster);
+            return Ok(());
+        }
+        let versions = self.versions();
+        if common_versions(versions, update.protocol).is_none() {
+            self.refuse(from, id, Refusal::Version(versions));
+            return Ok(());
+        }
+        let known = self.table.get(&update.name);
+        let members_max = self.config.members_max;
+        if known.is_none() && !self.table.has_room(members_max) {
+            self.refuse(from, id, Refusal::Full(u32::try_from(members_max).unwrap_or(u32::MAX)));
+            return Err(Reject::Full { members_max });
+        }
+        // A node that withdrew its join for another cluster, and then comes back, needs a new
+        // generation.
+        match known.filter(|known| known.id != id || known.said == State::Left) {
+            Some(known) if known.state.is_live() && known.peer != update.peer => {
+                let holder = known.id;
+                self.start_name_check(now, holder, update, from);
+                return Ok(());
+            }
+            Some(known) if update.cmp_instance(known) != Ordering::Greater => {
+                let generation = known.generation;
+                self.refuse(from, id, Refusal::Stale(generation));
+                return Ok(());
+            }
+            Some(_) | None => {}
+        }
+        self.name_checks.end(id);
+        self.resumed_alone = false;
+        self.merge(now, id, vec![update], Source::Gossip);
+        self.send_table((from, id), &Body::Welcome);
+        Ok(())
+    }
+
+    /// Advertises this cluster to a newcomer, with the number of reachable members.
+    pub(super) fn advertise_cluster(&mut self, now: Moment, to: SocketAddr, id: NodeId) {
+        let me = vec![self.me().clone()];
+        self.send(to, id, Body::Claim(self.conflicts.quorum_size(now)), me);
+    }
+
+    pub(super) fn refuse(&mut self, to: SocketAddr, id: NodeId, why: Refusal) {
+        self.send(to, id, Body::Refuse(why), Vec::new());
+    }
+
+    /// Starts a check of the name's holder, unless one is in progress for this newcomer.
+    fn start_name_check(
+        &mut self,
+        now: Moment,
+        holder: NodeId,
+        newcomer: Member,
+        from: SocketAddr,
+    ) {
+        if self.name_checks.start(now, holder, newcomer, from) {
+            self.advance_name_checks(now);
+        }
+    }
+
+    /// Runs the next step of every check that is due.
+    pub(super) fn advance_name_checks(&mut self, now: Moment) {
+        while let Some(step) = self.name_checks.take_due_step(now, &self.table, &self.config) {
+            match step {
+                CheckStep::Probe(to, id) => self.ping_with_helpers(now, to, id),
+                CheckStep::Replace { holder, newcomer, from } => {
+                    self.stats.deaths += 1;
+                    self.apply_update(now, Member { state: State::Dead, ..*holder });
+                    // If the newcomer cannot be admitted after all, it retries and gets the reason.
+                    drop(self.admit(now, from, *newcomer));
+                }
+            }
+        }
+        self.timers.set(Timer::NameCheck, self.name_checks.next_deadline());
+    }
+
+    /// Handles a member's ack to a ping sent at `pinged_at`: refuses the newcomers that want its
+    /// name.
+    pub(super) fn refuse_name_conflicts(&mut self, holder: NodeId, pinged_at: Moment) {
+        let Some(by) = self.table.with_id(holder).map(|member| member.peer) else { return };
+        for (to, newcomer) in self.name_checks.take_refused(holder, pinged_at) {
+            self.refuse(to, newcomer, Refusal::NameTaken(by));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::tests::single_node_cluster;
+    use crate::member::tests::member;
+    use crate::name_checks::NAME_CHECKS_MAX;
+
+    #[test]
+    fn name_checks_are_bounded() {
+        let mut gossip = single_node_cluster("me");
+        gossip.apply_update(Moment(1), member("x", 1));
+        for id in 0..NAME_CHECKS_MAX as u128 + 10 {
+            let newcomer = Member { generation: 9, ..member("x", 1000 + id) };
+            let from = newcomer.peer;
+            gossip.start_name_check(Moment(2), NodeId(1), newcomer, from);
+        }
+        assert_eq!(gossip.name_checks.len(), NAME_CHECKS_MAX);
+    }
+}

@@ -1,0 +1,174 @@
+//! Creating a cluster: alone with `--create`, or with other nodes by the
+//! [bootstrap](crate::bootstrap).
+
+use std::net::SocketAddr;
+
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::time::Moment;
+
+use super::join::ATTEMPTS_PER_WAIT;
+use super::merge::Source;
+use super::{Gossip, Phase};
+use crate::member::{Member, common_versions};
+use crate::protocol::message::{Body, Join};
+use crate::protocol::reject::Reject;
+use crate::timers::Timer;
+
+impl Gossip {
+    /// `--create`: pings the seeds to check for an existing cluster, and creates one after the
+    /// wait.
+    pub(super) fn try_create(&mut self, now: Moment) {
+        let Phase::Creating { until } = self.phase else { return };
+        let until = until.unwrap_or(now + self.config.create_wait);
+        if self.seeds.is_empty() || now >= until {
+            return self.enter(now, self.own_cluster);
+        }
+        self.phase = Phase::Creating { until: Some(until) };
+        for seed in self.seeds.clone() {
+            self.ping(now, seed, NodeId::NONE);
+        }
+        let next = now + self.config.create_wait / ATTEMPTS_PER_WAIT;
+        self.timers.set(Timer::Create, next.min(until));
+    }
+
+    /// Handles a join from another node without a cluster, while this node has none either.
+    pub(super) fn handle_bootstrap_join(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        member: Member,
+        others: &[Member],
+        join: Join,
+    ) -> Result<(), Reject> {
+        if self.is_us(&member.name) {
+            return Err(Reject::NoCluster);
+        }
+        let (theirs, ours) = (member.protocol, self.me().protocol);
+        if common_versions(theirs, ours).is_none() {
+            return Err(Reject::Version { theirs, ours });
+        }
+        self.bootstrap.drop_silent_nodes(now, self.config.founder_silence);
+        if !self.bootstrap.can_record(&member) {
+            return Err(Reject::NoCluster);
+        }
+        let to = member.id;
+        let backoff =
+            self.random_duration_up_to(self.config.founder_silence) + self.config.join_retry;
+        let takes_part = self.bootstrap.expect > 0 && join.expect > 0 && !self.has_chosen(now);
+        let changed = takes_part && self.bootstrap.promise_and_accept(now, to, &join, backoff);
+        self.bootstrap.record(now, member, join);
+        self.contact_new_nodes(others);
+        let broadcast = self.advance_bootstrap(now);
+        if self.cluster.is_some() {
+            return Ok(());
+        }
+        if broadcast {
+            self.send_joins(now);
+        } else if changed || !join.is_reply {
+            let reply =
+                Body::Join(self.bootstrap.join(true, self.join.wanted_cluster(now, &self.config)));
+            let updates = self.join_updates();
+            self.send(from, to, reply, updates);
+        }
+        Ok(())
+    }
+
+    /// Sends joins to the nodes that another node has found and this node has not.
+    fn contact_new_nodes(&mut self, others: &[Member]) {
+        for other in others {
+            let known = self.is_us(&other.name)
+                || other.peer == self.peer
+                || self.seeds.contains(&other.peer);
+            if !known && self.bootstrap.note_listed(other) {
+                self.send_join(other.peer, NodeId::NONE, ClusterId::NONE);
+            }
+        }
+    }
+
+    /// Advances the bootstrap as far as possible. Returns whether our state has to be broadcast.
+    pub(super) fn advance_bootstrap(&mut self, now: Moment) -> bool {
+        let Phase::Seeking { since } = self.phase else { return false };
+        // Give an existing cluster time to reply before creating a new one.
+        let has_waited = now.since(since) >= self.config.create_wait;
+        let may_have_cluster = self.has_chosen(now) || self.bootstrap.knows_rejoining_node();
+        if self.bootstrap.expect == 0 || !has_waited || may_have_cluster {
+            return false;
+        }
+        let me = self.me().clone();
+        let opened = self.bootstrap.open_ballot(now, &me);
+        let proposed = self.bootstrap.propose(&me, self.own_cluster);
+        if let Some(cluster) = self.bootstrap.decided_cluster(&me) {
+            self.enter_and_admit(now, cluster);
+        }
+        opened || proposed
+    }
+
+    /// Enters the decided cluster, and admits the other bootstrap nodes at once.
+    pub(super) fn enter_and_admit(&mut self, now: Moment, cluster: ClusterId) {
+        let nodes = self.bootstrap.candidates_for(cluster);
+        self.enter(now, cluster);
+        self.merge(now, self.id, nodes.clone(), Source::Gossip);
+        for node in nodes {
+            self.send_table((node.peer, node.id), &Body::Welcome);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::action::Action;
+    use crate::bootstrap::BOOTSTRAP_NODES_MAX;
+    use crate::gossip::tests::bootstrap_node;
+    use crate::member::tests::member;
+    use crate::protocol::message::Ballot;
+
+    #[test]
+    fn bootstrap_nodes_are_bounded() {
+        let mut gossip = bootstrap_node("me");
+        let mut refused = 0;
+        for id in 1..=BOOTSTRAP_NODES_MAX as u128 + 10 {
+            let update = member(&format!("n{id}"), id);
+            let from = update.peer;
+            refused += usize::from(
+                gossip
+                    .handle_bootstrap_join(Moment(1), from, update, &[], Join::default())
+                    .is_err(),
+            );
+        }
+        assert_eq!((gossip.bootstrap.members().count(), refused), (BOOTSTRAP_NODES_MAX, 10));
+    }
+
+    /// Bootstrap nodes all list each other. Without this limit, 150 nodes that start at once send 900
+    /// datagrams each in the first second.
+    #[test]
+    fn a_node_listed_in_many_joins_is_contacted_once() {
+        let mut gossip = bootstrap_node("me");
+        let listed = member("listed", 99);
+        for id in 1..=20 {
+            let update = member(&format!("n{id}"), id);
+            let (from, others) = (update.peer, [listed.clone()]);
+            assert_eq!(
+                gossip.handle_bootstrap_join(Moment(1), from, update, &others, Join::default()),
+                Ok(())
+            );
+        }
+        let sent = std::iter::from_fn(|| gossip.next_action());
+        let is_to_listed =
+            |action: &Action| matches!(action, Action::Send { to, .. } if *to == listed.peer);
+        assert_eq!(sent.filter(is_to_listed).count(), 1);
+    }
+
+    /// A bootstrap node's proposal is ignored unless the ballot is its own.
+    #[test]
+    fn a_proposal_in_the_ballot_of_another_node_is_ignored() {
+        let mut gossip = bootstrap_node("me");
+        let update = member("a", 1);
+        let foreign = Ballot { round: 7, node: NodeId(2) };
+        let join =
+            Join { expect: 3, promised: foreign, proposed: Some(ClusterId(9)), ..Join::default() };
+        let from = update.peer;
+        assert_eq!(gossip.handle_bootstrap_join(Moment(1), from, update, &[], join), Ok(()));
+        assert_eq!(gossip.bootstrap.join(false, ClusterId::NONE).accepted, None);
+    }
+}

@@ -1,0 +1,156 @@
+//! Tests of the encoding: round trips, size limits, newer versions and invalid input.
+
+use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
+
+use super::*;
+use crate::config::DATAGRAM_BYTES_MIN;
+use crate::member::tests::member;
+use crate::protocol::auth::AUTH_BYTES;
+use crate::protocol::report::tests::full_report;
+
+fn message(body: Body, updates: Vec<Member>) -> Message {
+    let (cluster, from, to) = (ClusterId(u128::MAX - 1), NodeId(7 << 100), NodeId(3));
+    Message { cluster, from, from_name: "node-1".to_owned(), to, updates, body }
+}
+
+/// The largest possible update: packing does not shrink it.
+fn largest_update(number: usize) -> Member {
+    let ip = [0x2fff_u16; 8];
+    let address = SocketAddr::from((ip, 0xffff));
+    Member {
+        name: format!("{number:x<NAME_BYTES_MAX$}"),
+        id: NodeId(u128::MAX),
+        generation: u64::MAX,
+        incarnation: u32::MAX,
+        state: State::Suspect,
+        said: State::Leaving,
+        peer: address,
+        client: address,
+        cluster_client: address,
+        admin: address,
+        zone: "z".repeat(NAME_BYTES_MAX),
+        weight: u16::MAX,
+        shards: u16::MAX,
+        copies: u8::MAX,
+        returns: true,
+        protocol: (u16::MAX, u16::MAX),
+        features: u64::MAX,
+        accusers: vec![NodeId(u128::MAX); ACCUSERS_MAX as usize],
+        since: Moment(0),
+    }
+}
+
+fn bodies() -> Vec<Body> {
+    let address = SocketAddr::from(([10, 1, 2, 3], 7380));
+    let ballot = Ballot { round: 5, node: NodeId(9) };
+    let join = Join {
+        expect: 3,
+        is_reply: true,
+        promised: ballot,
+        accepted: Some((ballot, ClusterId(8))),
+        proposed: Some(ClusterId(4)),
+        wanted_cluster: ClusterId(5),
+    };
+    vec![
+        Body::Ping(u32::MAX),
+        Body::Ack { sequence: 1, by: NodeId(u128::MAX) },
+        Body::PingRequest { sequence: 2, target: NodeId(1), address },
+        Body::Join(Join::default()),
+        Body::Join(join),
+        Body::Welcome,
+        Body::Refuse(Refusal::NameTaken(address)),
+        Body::Refuse(Refusal::Stale(u64::MAX)),
+        Body::Gossip,
+        Body::WrongId,
+        Body::Digest(u64::MAX),
+        Body::Nack(u32::MAX),
+        Body::Refuse(Refusal::Version((2, 3))),
+        Body::Refuse(Refusal::Full(10_000)),
+        Body::Refuse(Refusal::NotInRoster),
+        Body::Table,
+        Body::LongHeartbeat { sent: Moment(u64::MAX), requests_lease: true, report: full_report() },
+        Body::LongHeartbeatReply { sent: Moment(1), epoch: u64::MAX },
+        Body::Claim(u32::MAX),
+    ]
+}
+
+#[test]
+fn every_message_round_trips() {
+    for body in bodies() {
+        let sent = message(body, vec![member("a", 1), largest_update(1)]);
+        let (datagram, count) = encode_fitting(&sent, DATAGRAM_BYTES_MAX);
+        assert_eq!((count, decode(&datagram)), (2, Ok(sent)));
+    }
+    let digests = Box::new([u64::MAX / 3; RANGES]);
+    let sent = message(Body::Ranges { digests, is_reply: true }, Vec::new());
+    let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
+    assert!(datagram.len() <= DATAGRAM_BYTES_MIN - AUTH_BYTES, "{}", datagram.len());
+    assert_eq!(decode(&datagram), Ok(sent));
+}
+
+#[test]
+fn as_many_updates_as_fit_are_sent_and_the_largest_always_fits() {
+    let usual: Vec<_> = (1..40).map(|id| member(&format!("node-{id}"), id)).collect();
+    for (updates, at_least) in [(usual, 10), ((0..40).map(largest_update).collect(), 2)] {
+        let sent = message(Body::Table, updates);
+        let (datagram, count) = encode_fitting(&sent, DATAGRAM_BYTES_MAX);
+        assert!(datagram.len() <= DATAGRAM_BYTES_MAX && count >= at_least, "only {count}");
+        let received = decode(&datagram).unwrap();
+        assert_eq!(received.updates, sent.updates[..count]);
+    }
+    for body in bodies() {
+        let mut sent = message(body, vec![largest_update(1)]);
+        sent.from_name = "n".repeat(NAME_BYTES_MAX);
+        let (_, count) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - AUTH_BYTES);
+        assert_eq!(count, 1, "{:?} has no room for one update", sent.body);
+    }
+}
+
+/// The bytes of a message before they are packed.
+fn unpacked(message: &Message) -> Vec<u8> {
+    let mut builder = Builder::new_default();
+    write_message(builder.init_root(), message, message.updates.len());
+    capnp::serialize::write_message_to_words(&builder)
+}
+
+fn decode_unpacked(bytes: &[u8]) -> Message {
+    let reader = capnp::serialize::read_message(bytes, ReaderOptions::new()).unwrap();
+    let mut builder = Builder::new_default();
+    builder.set_root(reader.get_root::<wire::datagram::Reader<'_>>().unwrap()).unwrap();
+    let mut packed = Vec::new();
+    serialize_packed::write_message(&mut packed, &builder).unwrap();
+    decode(&packed).unwrap()
+}
+
+#[test]
+fn known_updates_from_a_newer_version_are_accepted() {
+    let of = |body, state| {
+        let suspect = Member { state, ..member("b", 2) };
+        message(body, vec![suspect, member("a", 1)])
+    };
+    let first = of(Body::Gossip, State::Suspect);
+    let bytes = unpacked(&first);
+    assert_eq!(decode_unpacked(&bytes), first);
+    // Finds the bytes of the message type, or of the state, by diffing two encodings.
+    let later = |other: &Message| {
+        let others = unpacked(other);
+        let bytes = bytes.iter().zip(&others);
+        bytes.map(|(byte, other)| if byte == other { *byte } else { 0xee }).collect::<Vec<_>>()
+    };
+    assert_eq!(decode_unpacked(&later(&of(Body::WrongId, State::Suspect))), first);
+    let known = decode_unpacked(&later(&of(Body::Gossip, State::Dead))).updates;
+    assert_eq!(known, first.updates[1..]);
+}
+
+#[test]
+fn invalid_updates_are_rejected() {
+    let nameless = Member { name: String::new(), ..member("a", 1) };
+    let spaced = Member { zone: "a b".to_owned(), ..member("a", 1) };
+    let nobody = Member { id: NodeId::NONE, ..member("a", 1) };
+    let contrary = Member { said: State::Leaving, ..member("a", 1) };
+    let nowhere = Member { peer: SocketAddr::from(([0, 0, 0, 0], 1)), ..member("a", 1) };
+    for update in [nameless, spaced, nobody, contrary, nowhere] {
+        let (datagram, _) = encode_fitting(&message(Body::Gossip, vec![update]), 1400);
+        assert!(decode(&datagram).is_err());
+    }
+}
