@@ -108,7 +108,7 @@ struct Route {
 # A replication message for one slot (docs/replication.md).
 #
 # No replica sends term 0. With term 0, `append` and `ack` are the query and the answer of a
-# recovery poll (feature bit 7; engine/core/src/shard/maintenance/recovery_poll/messages.rs):
+# recovery poll (feature bit 7; engine/core/src/shard/maintenance/recovery/poll/messages.rs):
 #
 #   append.prev.term       0: report your replica; 1: confirm that I may drop my inactive replica
 #   append.prev.seq        with 0, the digest of the requester's member list

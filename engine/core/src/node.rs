@@ -4,23 +4,18 @@
 //! Sans-IO like the shard: the reactor drives it in production, the simulator in tests.
 
 mod action;
-mod advice;
 mod departure;
 mod disk_health;
-mod failovers;
-mod instances;
 mod links;
-mod majority;
 mod observed;
+mod operator_log;
 mod progress;
 mod readiness;
-mod replay;
 mod replication_log;
-mod reports;
-mod ring_members;
 mod roster;
+mod status;
 mod view;
-mod warnings;
+mod wal_replay;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -38,16 +33,16 @@ use crate::lease::{Heartbeat, Heartbeats, PeerLeases};
 use crate::shard::{Control, Members, PollMode, TargetPlacement};
 
 use disk_health::DiskHealth;
-use failovers::Failovers;
-use instances::Instances;
 use links::Links;
-use majority::Majority;
-use replay::Replays;
+use operator_log::warnings::Warnings;
+use operator_log::{Failovers, advice};
 use replication_log::ReplicationLog;
-use reports::Reports;
-use ring_members::RingMembers;
 use roster::RosterState;
-use warnings::Warnings;
+use status::Reports;
+use view::instances::Instances;
+use view::majority::Majority;
+use view::ring::RingMembers;
+use wal_replay::Replays;
 
 pub use action::{NodeAction, Stop};
 pub use departure::Departure;

@@ -46,7 +46,7 @@ pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
 pub use context::settings::{Acks, ListenerSettings};
-pub use maintenance::migration_queue::MigrationBudget;
+pub use maintenance::migration::queue::MigrationBudget;
 pub use mesh::batch::MeshBatch;
 pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use piccolo_command::script::timer::ScriptTime;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use piccolo_gossip::{Gossip, Member, Roster, State};
 use piccolo_schema::features;
 
-use super::instances::Instances;
+use super::view::instances::Instances;
 use crate::shard::{PollMembers, PollMode};
 
 /// What a node persists.

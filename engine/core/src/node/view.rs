@@ -1,6 +1,10 @@
 //! The shards' view of the membership and the target placement, recomputed whenever either may have
 //! changed.
 
+pub(super) mod instances;
+pub(super) mod majority;
+pub(super) mod ring;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

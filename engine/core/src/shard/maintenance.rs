@@ -6,14 +6,10 @@ mod census;
 mod defrag;
 mod elections;
 mod expiry;
-mod losses;
-pub(crate) mod migration_queue;
-mod migrations;
-mod quorum_loss;
-mod recovery_poll;
+pub(crate) mod migration;
+mod recovery;
 mod retransmits;
 mod route_digests;
-mod slot_count;
 
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::slot_message::{Body, SlotMessage};
@@ -26,16 +22,16 @@ use crate::shard::peers::silence::LivenessChanges;
 use crate::shard::slots::Slots;
 use crate::shard::slots::marks::Event;
 use census::Census;
+use census::slot_count::SlotCount;
 use defrag::Defrag;
 use elections::Elections;
 use expiry::Expiry;
-use losses::Losses;
-use migrations::Migrations;
-use quorum_loss::QuorumLossRecovery;
-use recovery_poll::RecoveryPolls;
+use migration::Migrations;
+use recovery::losses::Losses;
+use recovery::poll::RecoveryPolls;
+use recovery::quorum_loss::QuorumLossRecovery;
 use retransmits::Retransmits;
 use route_digests::RouteDigestSender;
-use slot_count::SlotCount;
 
 /// The background jobs of one shard.
 #[derive(Debug)]

@@ -10,14 +10,12 @@ pub(crate) mod change_feed;
 pub(crate) mod durability;
 mod effects;
 pub(crate) mod eviction;
-mod eviction_balance;
 pub(crate) mod fast_path;
 mod history;
 mod key_counts;
 pub(crate) mod local_slot;
 pub(crate) mod marks;
 mod mutation;
-mod out_of_memory;
 mod owners;
 pub(crate) mod partition;
 mod prefetch;
@@ -31,8 +29,7 @@ mod serve;
 pub(crate) mod successor;
 mod turn_budget;
 mod wal;
-pub(crate) mod watch_limit;
-mod watchers;
+pub(crate) mod watched_keys;
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,7 @@
 //! Scanning every replica takes many milliseconds, so it runs in parts, and only after a change.
 
 mod followers;
+pub(super) mod slot_count;
 
 use std::time::Duration;
 

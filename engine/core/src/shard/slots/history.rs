@@ -8,6 +8,7 @@ mod edits;
 mod recent;
 #[cfg(test)]
 mod tests;
+mod watchers;
 
 use std::collections::VecDeque;
 

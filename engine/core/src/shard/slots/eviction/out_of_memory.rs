@@ -11,13 +11,12 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_store::Policy;
 
-use super::Slots;
-use super::eviction::table_of;
-use super::eviction_balance;
-use super::routes::Destination;
+use super::{balance, table_of};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::slots::Slots;
+use crate::shard::slots::routes::Destination;
 use crate::shard::task::{Queued, with_args};
 use crate::stats::counters::SharedCounters;
 
@@ -293,7 +292,7 @@ fn will_leaders_evict(context: &Context) -> bool {
 /// Whether a sibling will evict shortly, so that a write can be accepted without waiting.
 #[cold]
 fn will_sibling_evict(context: &Context) -> bool {
-    eviction_balance::can_sibling_evict(context) && is_overshoot_tolerable(context)
+    balance::can_sibling_evict(context) && is_overshoot_tolerable(context)
 }
 
 /// Whether every node is close enough to its limit to accept writes while others evict.

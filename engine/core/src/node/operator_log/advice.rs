@@ -7,7 +7,7 @@ use piccolo_gossip::Gossip;
 use piccolo_schema::ids::ClusterId;
 use piccolo_text::plural::{count_phrase, names_phrase};
 
-use super::roster::Persistence;
+use crate::node::Persistence;
 
 /// Maximum number of names or addresses in one line.
 const NAMED_MAX: usize = 8;
@@ -19,7 +19,7 @@ const WITHOUT_EXPECT: &str = "without --expect, or with a --host that is not in 
     --expect, give each node --expect N, or one node --create";
 
 /// No cluster was found for a while.
-pub(super) fn no_cluster(gossip: &Gossip) -> String {
+pub(crate) fn no_cluster(gossip: &Gossip) -> String {
     let found: Vec<&str> = gossip.bootstrap_nodes().collect();
     no_cluster_text(gossip.seeds(), usize::from(gossip.expect()), &found)
 }
@@ -59,7 +59,7 @@ fn listed<T: AsRef<str>>(names: &[T]) -> String {
 
 /// This node exits, and no other member remains. It holds `held` slots, and the only replica of
 /// `sole` of them.
-pub(super) fn last_member(sole: usize, held: usize) -> Option<String> {
+pub(crate) fn last_member(sole: usize, held: usize) -> Option<String> {
     let slots = count_phrase(held, "slot", "slots");
     let with = if sole < held { "once all nodes with replicas are gone" } else { "with it" };
     (held > 0).then(|| {
@@ -68,7 +68,7 @@ pub(super) fn last_member(sole: usize, held: usize) -> Option<String> {
 }
 
 /// Leaderless slots cannot recover without these members.
-pub(super) fn awaited_members(names: &[String]) -> String {
+pub(crate) fn awaited_members(names: &[String]) -> String {
     format!(
         "{} missing, and may hold later writes or still be serving elsewhere: start each missing \
          node, or remove it with `piccolo recover`",
@@ -77,7 +77,7 @@ pub(super) fn awaited_members(names: &[String]) -> String {
 }
 
 /// This node was to leave permanently, but still holds `held` slots.
-pub(super) fn stays_expected(held: usize) -> String {
+pub(crate) fn stays_expected(held: usize) -> String {
     format!(
         "{} not known to be on another disk, so this node stays a member: start it again, and \
          repeat `piccolo leave`",
@@ -86,7 +86,7 @@ pub(super) fn stays_expected(held: usize) -> String {
 }
 
 /// The cluster has reached its member limit.
-pub(super) fn full(by: SocketAddr, members_max: u32) -> String {
+pub(crate) fn full(by: SocketAddr, members_max: u32) -> String {
     format!(
         "the cluster at {by} is at its limit of {members_max} members: remove dead members with \
          `piccolo remove NAME`; this node keeps retrying"
@@ -94,7 +94,7 @@ pub(super) fn full(by: SocketAddr, members_max: u32) -> String {
 }
 
 /// Two clusters list the same node. `name` is set if the node at `by` is one of our members.
-pub(super) fn cluster_conflict(cluster: ClusterId, by: SocketAddr, name: Option<&str>) -> String {
+pub(crate) fn cluster_conflict(cluster: ClusterId, by: SocketAddr, name: Option<&str>) -> String {
     match name {
         Some(name) => format!(
             "{name} at {by}, a member here, runs in another cluster, {cluster:?}: if it belongs \
@@ -110,7 +110,7 @@ pub(super) fn cluster_conflict(cluster: ClusterId, by: SocketAddr, name: Option<
 }
 
 /// This node was paused for `late`.
-pub(super) fn process_paused(late: Duration) -> String {
+pub(crate) fn process_paused(late: Duration) -> String {
     format!(
         "this node was paused for {:.1} s: the process was stopped, or the machine is overloaded; \
          other nodes may have led its slots meanwhile",
@@ -119,7 +119,7 @@ pub(super) fn process_paused(late: Duration) -> String {
 }
 
 /// No member has replied since this node joined the cluster.
-pub(super) fn no_replies(peer: SocketAddr) -> String {
+pub(crate) fn no_replies(peer: SocketAddr) -> String {
     format!(
         "no member answers this node, which advertises {peer} (--advertise-peer): check that the \
          other nodes can reach that address over TCP and UDP"
@@ -127,7 +127,7 @@ pub(super) fn no_replies(peer: SocketAddr) -> String {
 }
 
 /// A seed is in another cluster.
-pub(super) fn foreign_seed(cluster: ClusterId, by: SocketAddr, keeps: Persistence) -> String {
+pub(crate) fn foreign_seed(cluster: ClusterId, by: SocketAddr, keeps: Persistence) -> String {
     let own = if keeps == Persistence::Nothing {
         ""
     } else {

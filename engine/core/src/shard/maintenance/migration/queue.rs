@@ -119,12 +119,12 @@ impl MigrationQueue {
     }
 
     /// Whether `node` recently transferred the slot's leadership to this node.
-    pub(super) fn was_transferred_from(&self, slot: Slot, node: NodeId) -> bool {
+    pub(crate) fn was_transferred_from(&self, slot: Slot, node: NodeId) -> bool {
         self.recent_transfers.get(&slot).is_some_and(|(from, _)| *from == node)
     }
 
     /// Whether a queued slot may start as soon as the limits allow.
-    pub(super) fn has_next(&self) -> bool {
+    pub(crate) fn has_next(&self) -> bool {
         !self.urgent.is_empty() || !self.non_urgent.is_empty() && !self.paused
     }
 
@@ -155,7 +155,7 @@ impl MigrationQueue {
     }
 
     /// Charges the step rate limit for one new replica.
-    pub(super) fn charge_new_replica(&mut self, now: Moment) {
+    pub(crate) fn charge_new_replica(&mut self, now: Moment) {
         self.step_throttle.spend(NEW_REPLICA_STEPS, now);
     }
 
@@ -165,13 +165,13 @@ impl MigrationQueue {
     }
 
     /// Marks the non-urgent slots for a new check, because nodes with replicas may have died.
-    pub(super) fn recheck_non_urgent(&self, may_migrate: &mut SlotSet) {
+    pub(crate) fn recheck_non_urgent(&self, may_migrate: &mut SlotSet) {
         may_migrate.extend(self.non_urgent.iter());
     }
 
     /// Marks the slots that were blocked, by a node or by a recent leader transfer, for a new
     /// check.
-    pub(super) fn retry_blocked(&mut self, may_migrate: &mut SlotSet, now: Moment) {
+    pub(crate) fn retry_blocked(&mut self, may_migrate: &mut SlotSet, now: Moment) {
         self.recent_transfers.retain(|_, (_, at)| now.since(*at) < TRANSFER_COOLDOWN);
         may_migrate.extend(self.blocked.drain(..));
     }
@@ -208,12 +208,12 @@ impl Throttle {
     }
 
     /// Whether something may be sent now, of any size. Later sends wait until it is paid off.
-    pub(super) fn allows(&self, now: Moment) -> bool {
+    pub(crate) fn allows(&self, now: Moment) -> bool {
         self.full_at <= now + BURST
     }
 
     /// Charges `count` bytes or steps.
-    pub(super) fn spend(&mut self, count: u64, now: Moment) {
+    pub(crate) fn spend(&mut self, count: u64, now: Moment) {
         let micros = count.saturating_mul(1_000_000).checked_div(self.per_second);
         if let Some(micros) = micros {
             self.full_at = self.full_at.max(now) + Duration::from_micros(micros);
@@ -222,7 +222,7 @@ impl Throttle {
 
     /// Called when urgent data is sent. Other data waits until it is out, but is not charged for it
     /// at the limited rate, since there may be a lot of it.
-    pub(super) fn yield_to_urgent(&mut self, now: Moment) {
+    pub(crate) fn yield_to_urgent(&mut self, now: Moment) {
         if self.per_second > 0 {
             self.full_at = self.full_at.max(now + 2 * BURST);
         }

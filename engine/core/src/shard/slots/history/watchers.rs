@@ -1,4 +1,4 @@
-//! Answers the polls of watchers. The first poll starts the shard's [history](super::history),
+//! Answers the polls of watchers. The first poll starts the shard's [history](super),
 //! which is dropped when the polls stop.
 
 use std::time::Duration;
@@ -7,10 +7,10 @@ use piccolo_gossip::State;
 use piccolo_schema::time::Moment;
 use piccolo_schema::watch::{Poll, PollReply};
 
-use super::Slots;
-use super::history::History;
+use super::History;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, NodeView};
+use crate::shard::slots::Slots;
 
 /// How long the history is kept without a poll.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,7 +49,7 @@ impl Slots {
     /// Releases to watchers the steps at `slot_index` that are committed, and durable if required.
     /// All of the replica's changes must have passed through the change feed.
     #[inline]
-    pub(super) fn release_to_watchers(&mut self, slot_index: usize) {
+    pub(crate) fn release_to_watchers(&mut self, slot_index: usize) {
         if self.feed.history.is_some() {
             self.release_steps(slot_index);
         }

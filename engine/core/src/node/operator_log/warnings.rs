@@ -18,7 +18,7 @@ const FOREIGN_SEED_TTL: Duration = Duration::from_mins(1);
 
 /// Tracks which warnings are due. A method that returns a warning as due marks it as logged.
 #[derive(Debug)]
-pub(super) struct Warnings {
+pub(crate) struct Warnings {
     /// When to warn next that no cluster has been found.
     no_cluster_at: Moment,
     /// The member that refused this node because its cluster is full, and the member limit.
@@ -34,7 +34,7 @@ pub(super) struct Warnings {
 
 impl Warnings {
     /// The state for a node that starts now.
-    pub(super) fn new(now: Moment) -> Self {
+    pub(crate) fn new(now: Moment) -> Self {
         Self {
             no_cluster_at: now + NO_CLUSTER_WARNING_AFTER,
             full: None,
@@ -47,27 +47,27 @@ impl Warnings {
     }
 
     /// Restarts the timer of the warning that no cluster has been found.
-    pub(super) fn begin_search(&mut self, now: Moment) {
+    pub(crate) fn begin_search(&mut self, now: Moment) {
         self.no_cluster_at = now + NO_CLUSTER_WARNING_AFTER;
     }
 
     /// Records that a cluster is full, as the reason for the next [`Self::no_cluster`].
-    pub(super) fn note_full(&mut self, by: SocketAddr, members_max: u32) {
+    pub(crate) fn note_full(&mut self, by: SocketAddr, members_max: u32) {
         self.full = Some((by, members_max));
     }
 
-    pub(super) fn note_foreign_seed(&mut self, now: Moment, seed: SocketAddr) {
+    pub(crate) fn note_foreign_seed(&mut self, now: Moment, seed: SocketAddr) {
         self.foreign_seed = Some((seed, now));
     }
 
     /// A seed that was recently seen in another cluster.
-    pub(super) fn foreign_seed(&self, now: Moment) -> Option<SocketAddr> {
+    pub(crate) fn foreign_seed(&self, now: Moment) -> Option<SocketAddr> {
         let (seed, seen_at) = self.foreign_seed?;
         (now < seen_at + FOREIGN_SEED_TTL).then_some(seed)
     }
 
     /// The warning that explains why this node is in no cluster, if that warning is due.
-    pub(super) fn no_cluster(&mut self, now: Moment, gossip: &Gossip) -> Option<String> {
+    pub(crate) fn no_cluster(&mut self, now: Moment, gossip: &Gossip) -> Option<String> {
         if now < self.no_cluster_at || gossip.cluster().is_some() {
             return None;
         }
@@ -79,23 +79,23 @@ impl Warnings {
     }
 
     /// Whether to warn that a majority is `lacking`: once each time that it is lost.
-    pub(super) fn minority_is_due(&mut self, lacking: bool) -> bool {
+    pub(crate) fn minority_is_due(&mut self, lacking: bool) -> bool {
         let was_logged = std::mem::replace(&mut self.minority, lacking);
         lacking && !was_logged
     }
 
     /// Whether to warn that a member or a seed is in another cluster.
-    pub(super) fn cluster_conflict_is_due(&mut self, now: Moment) -> bool {
+    pub(crate) fn cluster_conflict_is_due(&mut self, now: Moment) -> bool {
         self.cluster_conflict.allow(now)
     }
 
     /// Whether to warn that a leave makes no progress.
-    pub(super) fn blocked_leave_is_due(&mut self, now: Moment) -> bool {
+    pub(crate) fn blocked_leave_is_due(&mut self, now: Moment) -> bool {
         self.blocked_leave.allow(now)
     }
 
     /// Whether to warn that no member replies, or that slots wait for absent members.
-    pub(super) fn no_replies_is_due(&mut self, now: Moment) -> bool {
+    pub(crate) fn no_replies_is_due(&mut self, now: Moment) -> bool {
         self.no_replies.allow(now)
     }
 }

@@ -12,7 +12,7 @@ const HOLD_DOWN: Duration = Duration::from_secs(10);
 
 /// Whether a majority is seen, and from when it counts.
 #[derive(Debug, Default)]
-pub(super) struct Majority {
+pub(crate) struct Majority {
     /// A majority does not count before this time.
     hold_down_until: Moment,
     /// Whether a majority is seen now.
@@ -21,7 +21,7 @@ pub(super) struct Majority {
 
 impl Majority {
     /// Records whether a majority is seen now, and returns whether it counts.
-    pub(super) fn observe(&mut self, now: Moment, seen: bool) -> bool {
+    pub(crate) fn observe(&mut self, now: Moment, seen: bool) -> bool {
         if !seen {
             self.hold_down_until = now + HOLD_DOWN;
         }
@@ -30,12 +30,12 @@ impl Majority {
     }
 
     /// Whether a majority is seen now, even if not yet for long enough.
-    pub(super) fn is_seen(&self) -> bool {
+    pub(crate) fn is_seen(&self) -> bool {
         self.seen
     }
 
     /// Skips the hold-down, for example because an operator has removed a member.
-    pub(super) fn skip_hold_down(&mut self) {
+    pub(crate) fn skip_hold_down(&mut self) {
         self.hold_down_until = Moment(0);
     }
 }

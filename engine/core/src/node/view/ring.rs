@@ -8,23 +8,23 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_schema::time::Moment;
 
-use super::Node;
+use crate::node::Node;
 
 /// The members on the ring: the input of the placement.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct RingMembers {
+pub(crate) struct RingMembers {
     /// The members, sorted by name.
-    pub(super) candidates: Vec<Candidate>,
+    pub(crate) candidates: Vec<Candidate>,
     /// Members that are stopping, or have stopped, for a restart.
-    pub(super) restarting: BTreeSet<NodeId>,
+    pub(crate) restarting: BTreeSet<NodeId>,
     /// Members whose disks are unhealthy.
     unhealthy_disks: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
-    pub(super) replicas: usize,
+    pub(crate) replicas: usize,
 }
 
 impl RingMembers {
-    pub(super) fn placement(&self) -> Placement {
+    pub(crate) fn placement(&self) -> Placement {
         let placement = Placement::new(&self.candidates, self.replicas);
         let placement = if self.unhealthy_disks.is_empty() {
             placement
@@ -35,21 +35,21 @@ impl RingMembers {
     }
 
     /// Whether the ring has the same layout. Instances, restarts and disk health may differ.
-    pub(super) fn has_same_layout(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_layout(&self, other: &Self) -> bool {
         let layout = |of: &Candidate| (of.name.clone(), of.zone.clone(), of.weight);
         self.replicas == other.replicas
             && self.candidates.iter().map(layout).eq(other.candidates.iter().map(layout))
     }
 
     /// Whether no member on the ring can take slots.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.candidates.iter().all(|of| self.restarting.contains(&of.id))
     }
 }
 
 impl Node {
     /// Computes the ring's members from the current membership.
-    pub(super) fn compute_ring_members(&self, now: Moment) -> RingMembers {
+    pub(crate) fn compute_ring_members(&self, now: Moment) -> RingMembers {
         let unhealthy_disks =
             self.reports().filter(|(_, report)| report.ails).map(|(node, _)| node).collect();
         let mut ring = RingMembers { replicas: 1, unhealthy_disks, ..RingMembers::default() };
@@ -80,7 +80,7 @@ impl Node {
 
     /// Whether three members or more can hold slots. A dead member counts until it is removed,
     /// since this node may be the one that is cut off.
-    pub(super) fn has_three_members(&self, now: Moment) -> bool {
+    pub(crate) fn has_three_members(&self, now: Moment) -> bool {
         let stays = |member: &&Member| match member.state {
             State::Left => member.may_hold_data() || self.is_restarting(member, now),
             State::Dead => true,

@@ -11,7 +11,7 @@ const SUPERSEDED_MAX: usize = 1024;
 
 /// The current and the recently superseded instances of members.
 #[derive(Debug, Default)]
-pub(super) struct Instances {
+pub(crate) struct Instances {
     latest: BTreeMap<String, NodeId>,
     /// Each superseded id, with its successor.
     superseded: VecDeque<(NodeId, NodeId)>,
@@ -21,7 +21,7 @@ pub(super) struct Instances {
 
 impl Instances {
     /// Records a name's current instance, and whether it is live.
-    pub(super) fn observe(&mut self, name: &str, id: NodeId, live: bool) {
+    pub(crate) fn observe(&mut self, name: &str, id: NodeId, live: bool) {
         if live {
             self.seen_live.insert(id);
         }
@@ -39,22 +39,22 @@ impl Instances {
     }
 
     /// Whether this node has ever seen the id in a live state.
-    pub(super) fn was_live(&self, id: NodeId) -> bool {
+    pub(crate) fn was_live(&self, id: NodeId) -> bool {
         self.seen_live.contains(&id)
     }
 
     /// Ids that a newer instance with the same name has replaced.
-    pub(super) fn superseded(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn superseded(&self) -> impl Iterator<Item = NodeId> {
         self.successions().map(|(gone, _)| gone)
     }
 
     /// Each superseded id, and the id that this node saw next under its name.
-    pub(super) fn successions(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
+    pub(crate) fn successions(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
         self.superseded.iter().copied()
     }
 
     /// Forgets the members that gossip has forgotten: keeps only these names and ids.
-    pub(super) fn forget<'a>(&mut self, members: impl Iterator<Item = (&'a str, NodeId)> + Clone) {
+    pub(crate) fn forget<'a>(&mut self, members: impl Iterator<Item = (&'a str, NodeId)> + Clone) {
         if self.latest.len() > members.clone().count() {
             let known: BTreeMap<_, _> = members.collect();
             self.latest.retain(|name, _| known.contains_key(name.as_str()));

@@ -1,6 +1,6 @@
 //! Recovery of slots that have permanently lost their quorum or their only replica: the best
 //! surviving replica starts a new era, or the slot is recreated empty. If replicas may be on disk,
-//! [recovery polls](super::recovery_poll) decide instead.
+//! [recovery polls](super::poll) decide instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl QuorumLossRecovery {
     }
 
     /// Whether a slot is known to have permanently lost its quorum.
-    pub(super) fn has_survivors(&self, slot: Slot) -> bool {
+    pub(crate) fn has_survivors(&self, slot: Slot) -> bool {
         self.survivors.contains_key(&slot)
     }
 
@@ -76,7 +76,7 @@ impl QuorumLossRecovery {
     }
 
     /// Records that the local replica has passed a vote to `node`, an unverified successor.
-    pub(super) fn record_unverified(&mut self, group: &Group, node: NodeId, now: Moment) {
+    pub(crate) fn record_unverified(&mut self, group: &Group, node: NodeId, now: Moment) {
         let (last, due) = (group.last(), now + SUCCESSOR_VOTE_TIMEOUT);
         self.unverified.insert(group.slot(), UnverifiedSuccessor { node, last, due });
     }
@@ -117,7 +117,7 @@ impl QuorumLossRecovery {
     }
 
     /// Records the slot at `slot_index` if it has permanently lost its quorum.
-    pub(super) fn record_if_lost(&mut self, slots: &Slots, context: &Context, slot_index: usize) {
+    pub(crate) fn record_if_lost(&mut self, slots: &Slots, context: &Context, slot_index: usize) {
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         self.record_unknown_nodes(group, context);
         if self.has_lost_majority(slots, context, slot_index) {
@@ -126,14 +126,14 @@ impl QuorumLossRecovery {
     }
 
     /// Records every slot that has permanently lost its quorum.
-    pub(super) fn record_all_lost(&mut self, slots: &Slots, context: &Context) {
+    pub(crate) fn record_all_lost(&mut self, slots: &Slots, context: &Context) {
         (0..slots.local_slots.len())
             .for_each(|slot_index| self.record_if_lost(slots, context, slot_index));
     }
 
     /// Starts a new era in each slot that has permanently lost its quorum, if this node has the
     /// best replica.
-    pub(super) fn recover_lost_slots(
+    pub(crate) fn recover_lost_slots(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -196,7 +196,7 @@ impl QuorumLossRecovery {
     }
 
     /// Recreates, empty, the slots that this node should lead and whose only replica is gone.
-    pub(super) fn recreate_lost_slots(
+    pub(crate) fn recreate_lost_slots(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,

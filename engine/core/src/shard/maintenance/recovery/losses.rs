@@ -57,7 +57,7 @@ pub(crate) struct Losses {
 
 impl Losses {
     /// Records a slot that is recreated empty here.
-    pub(super) fn record_recreated(&mut self, slot: Slot, now: Moment) {
+    pub(crate) fn record_recreated(&mut self, slot: Slot, now: Moment) {
         self.recreated.add(slot, 0);
         self.record_time(now);
     }
@@ -71,7 +71,7 @@ impl Losses {
 
     /// Counts and records a slot that is recovered from this node's replica, although lost replicas
     /// may have had later acknowledged writes.
-    pub(super) fn record_incomplete(&mut self, context: &mut Context, slot: Slot, keys: usize) {
+    pub(crate) fn record_incomplete(&mut self, context: &mut Context, slot: Slot, keys: usize) {
         context.counters.slots_lost += 1;
         self.incomplete.add(slot, keys);
         self.record_time(context.now.moment);
@@ -79,20 +79,20 @@ impl Losses {
 
     /// Counts and records a slot that continues with a node that restarted without its data, while
     /// the third replica is unreachable.
-    pub(super) fn record_unverified(&mut self, context: &mut Context, slot: Slot) {
+    pub(crate) fn record_unverified(&mut self, context: &mut Context, slot: Slot) {
         context.counters.slots_lost += 1;
         self.unverified.add(slot, 0);
         self.record_time(context.now.moment);
     }
 
     /// Records a slot that other nodes took over without this node's writes, and its keys here.
-    pub(super) fn taken_over(&mut self, slot: Slot, keys: usize, now: Moment) {
+    pub(crate) fn taken_over(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.taken_over.add(slot, keys);
         self.record_time(now);
     }
 
     /// Records a slot for which this node cannot decode a change or a snapshot chunk.
-    pub(super) fn undecodable(&mut self, slot: Slot, now: Moment) {
+    pub(crate) fn undecodable(&mut self, slot: Slot, now: Moment) {
         self.undecodable.add(slot, 0);
         self.record_time(now);
     }

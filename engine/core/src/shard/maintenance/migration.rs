@@ -5,6 +5,8 @@
 //! replicas than it could have, or its node is leaving. A slot in which a write waits for a second
 //! voter is *expedited*: it waits for neither the rate limits nor a stable ring.
 
+pub(crate) mod queue;
+
 use std::time::Duration;
 
 use piccolo_ring::group::{ANY_RING, Cursor, Presence, Step};
@@ -15,11 +17,11 @@ use piccolo_schema::time::Moment;
 use piccolo_store::record;
 use piccolo_store::slot_set::SlotSet;
 
-use super::migration_queue::MigrationQueue;
 use super::retransmits::RETRANSMIT_INTERVAL;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
+use queue::MigrationQueue;
 
 /// Limit on the slots that one turn checks for migration: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = 256;

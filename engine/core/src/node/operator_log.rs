@@ -1,5 +1,8 @@
 //! Log lines about slots that got a new leader because the previous one failed.
 
+pub(super) mod advice;
+pub(super) mod warnings;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
