@@ -157,7 +157,7 @@ DURABILITY = [
            "while let Some((requester, reply)) = self.pending_replies"
            ".pop_committed(&mut self.local_slots[slot_index].pending_replies, all) { "
            "env.reply(requester, &reply);",
-           unit("core", "shard::tests::deposed")),
+           unit("core", "a_deposed_leader_does_not_acknowledge")),
     Mutant("a write does not wait for an absent second voter", SHARD + "slots/second_voter.rs",
            "let waits = self.safeguards.needs_two_voters", "let waits = false",
            replicated("a_founder_that_is_cut_off_acknowledges_no_write")),

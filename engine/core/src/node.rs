@@ -3,15 +3,11 @@
 //!
 //! Sans-IO like the shard: the reactor drives it in production, the simulator in tests.
 
-mod action;
 mod departure;
-mod disk_health;
 mod links;
-mod observed;
 mod operator_log;
 mod progress;
 mod readiness;
-mod replication_log;
 mod roster;
 mod status;
 mod view;
@@ -23,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_gossip::{
-    Action as GossipAction, Event, Gossip, HeartbeatMessage, HeartbeatReply, Keys, Member, Reject,
-    RemoveError, Roster, State,
+    Action as GossipAction, Event, Fatal, Gossip, HeartbeatMessage, HeartbeatReply, Keys, Member,
+    Reject, RemoveError, Roster, State,
 };
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
@@ -32,23 +28,20 @@ use piccolo_schema::time::Moment;
 use crate::lease::{Heartbeat, Heartbeats, PeerLeases};
 use crate::shard::{Control, Members, PollMode, TargetPlacement};
 
-use disk_health::DiskHealth;
 use links::Links;
 use operator_log::warnings::Warnings;
-use operator_log::{Failovers, advice};
-use replication_log::ReplicationLog;
+use operator_log::{Failovers, ReplicationLog, advice};
 use roster::RosterState;
-use status::Reports;
+use status::{DiskHealth, Reports};
 use view::instances::Instances;
 use view::majority::Majority;
 use view::ring::RingMembers;
 use wal_replay::Replays;
 
-pub use action::{NodeAction, Stop};
 pub use departure::Departure;
-pub use observed::Observed;
 pub use progress::{MigrationTotals, PendingMigrations, Progress};
 pub use roster::Persistence;
+pub use status::Observed;
 
 /// How long the target placement must be unchanged before slots migrate toward it.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -66,6 +59,45 @@ pub struct NodeConfig {
     pub down_grace: Duration,
     /// What the node persists.
     pub keeps: Persistence,
+}
+
+/// Work for the node's driver.
+#[derive(Clone, Debug)]
+pub enum NodeAction {
+    /// Send a datagram.
+    Send {
+        /// Destination.
+        to: SocketAddr,
+        /// Payload.
+        datagram: Vec<u8>,
+    },
+    /// Resolve the seeds' names again and call [`Node::set_seeds`].
+    Resolve,
+    /// Persist the roster with this number, and then call
+    /// [`Node::roster_written`].
+    Write(u64, Roster),
+    /// Send this message to every shard.
+    Control(Control),
+    /// Log an informational line.
+    Say(String),
+    /// Log a warning: the operator has to act.
+    Warn(String),
+    /// Exit the process: the node has left, or must not continue.
+    Stop(Stop),
+}
+
+/// Why the process has to exit.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Stop {
+    /// The node has left as requested.
+    Left,
+    /// `--create` was given, but a cluster already exists.
+    CreateRefused {
+        /// The seed that replied.
+        by: SocketAddr,
+    },
+    /// A fatal conflict with another node or cluster.
+    Fatal(Fatal),
 }
 
 /// One node of a cluster.

@@ -76,7 +76,7 @@ use inbound::{Inbound, InboundBuffers};
 use maintenance::Maintenance;
 use server_commands::ServerCommands;
 use slots::Slots;
-use slots::durability::Durability;
+use slots::wal::Durability;
 use transport::RemoteKind;
 
 /// One shard of a node.

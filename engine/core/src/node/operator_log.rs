@@ -1,4 +1,4 @@
-//! Log lines about slots that got a new leader because the previous one failed.
+//! The node's log lines for operators: failovers, under-replicated slots, and [`warnings`].
 
 pub(super) mod advice;
 pub(super) mod warnings;
@@ -6,7 +6,7 @@ pub(super) mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_gossip::State;
+use piccolo_gossip::{Report, State};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use piccolo_text::plural::count_phrase;
@@ -15,7 +15,10 @@ use super::{Node, NodeAction};
 
 /// Time without a further election after which a failover is logged. A leader that is still
 /// reachable this long after a change has transferred the slot.
-const LOG_AFTER: Duration = Duration::from_secs(1);
+const FAILOVER_LOG_AFTER: Duration = Duration::from_secs(1);
+
+/// Time for which replicas are missing before that is logged: a link that reconnects takes less.
+const UNDER_REPLICATED_LOG_AFTER: Duration = Duration::from_secs(1);
 
 /// Recent leader changes, by the previous leader.
 pub(super) type Failovers = BTreeMap<NodeId, LeaderChanges>;
@@ -35,11 +38,11 @@ impl Node {
     pub fn observe_leader(&mut self, now: Moment, before: NodeId, after: NodeId) {
         let me = self.me();
         // A node that has just joined learns stale routes first, and holds no lease yet.
-        let is_new = self.entered.is_none_or(|entered| now.since(entered) < LOG_AFTER);
+        let is_new = self.entered.is_none_or(|entered| now.since(entered) < FAILOVER_LOG_AFTER);
         if before.is_some() && before != after && before != me && !is_new {
             let changes = self.failovers.entry(before).or_default();
             if changes.slots == 0 || changes.has_failed {
-                changes.due = now + LOG_AFTER;
+                changes.due = now + FAILOVER_LOG_AFTER;
             }
             changes.slots += 1;
             changes.taken += usize::from(after == me);
@@ -67,5 +70,41 @@ impl Node {
                 )));
             }
         }
+    }
+}
+
+/// What has been logged since all slots last had their replicas.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum ReplicationLog {
+    #[default]
+    Complete,
+    MissingSince(Moment),
+    Missing,
+    Copying,
+}
+
+impl ReplicationLog {
+    /// The log line that this node's report calls for, if any. `replicas` is the replication
+    /// factor.
+    pub(super) fn line(&mut self, now: Moment, report: &Report, replicas: usize) -> Option<String> {
+        let slots = || count_phrase(report.under_replicated.into(), "slot", "slots");
+        let (next, line) = match (*self, report.under_replicated) {
+            // Without a quorum no slot is counted.
+            (Self::Missing | Self::Copying, 0) if report.led > 0 && report.stranded == 0 => {
+                (Self::Complete, Some(format!("every slot led here has {replicas} replicas now")))
+            }
+            (Self::MissingSince(_), 0) => (Self::Complete, None),
+            (Self::Complete, 1..) => (Self::MissingSince(now), None),
+            (Self::MissingSince(since), _) if now.since(since) >= UNDER_REPLICATED_LOG_AFTER => {
+                let line = format!("fewer than {replicas} replicas of {} led here", slots());
+                (Self::Missing, Some(line))
+            }
+            (Self::Missing, 1..) if report.moved_bytes > 0 || report.moved > 0 => {
+                (Self::Copying, Some(format!("creating new replicas of {} led here", slots())))
+            }
+            (same, _) => (same, None),
+        };
+        *self = next;
+        line
     }
 }

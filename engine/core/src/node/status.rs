@@ -1,7 +1,8 @@
-//! The members' status reports, which arrive with heartbeats. They also spread the cluster-wide
-//! pause of rebalancing.
+//! The status of nodes: this node's gauges and disk health, and the reports that members exchange
+//! with heartbeats. The reports also spread the cluster-wide pause of rebalancing.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use piccolo_gossip::{HeartbeatQuery, Report};
 use piccolo_schema::ids::NodeId;
@@ -10,7 +11,75 @@ use piccolo_schema::time::Moment;
 use super::links::Links;
 use super::{Node, NodeAction};
 use crate::lease::HeartbeatContent;
-use crate::shard::Control;
+use crate::shard::{Control, Gauge, SharedCounters};
+
+/// How long a disk fault must last before leadership is transferred. Writes that wait for the disk
+/// time out after 5 s.
+const UNHEALTHY_AFTER: Duration = Duration::from_secs(1);
+
+/// How long the disk must be healthy again before leadership returns.
+const HEALTHY_AFTER: Duration = Duration::from_secs(10);
+
+/// The shards' counts, summed over all shards.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Observed {
+    /// Slots without a known leader.
+    pub unrouted: u64,
+    /// Slots that this node should lead or hold, and does not yet.
+    pub missing: u64,
+    /// Slots that lack a majority of their replicas, and wait here for the missing ones.
+    pub stranded: u64,
+    /// Slots with a quorum that this node follows, and whose leader is unreachable.
+    pub leaderless: u64,
+    /// Replicas held.
+    pub replicas: u64,
+    /// Slots of which this node holds the only replica.
+    pub sole: u64,
+    /// Inactive replicas whose data no other disk is known to have.
+    pub shelved: u64,
+    /// Whether the disk is slow, full or failing.
+    pub has_disk_trouble: bool,
+    /// Client connections that may need a `MOVED` redirect before this node exits. Zero if no
+    /// client has used the cluster port.
+    pub visitors: u64,
+}
+
+impl Observed {
+    /// Sums the gauges that these shards have published.
+    pub fn of(shared: &[SharedCounters], visitors: u64) -> Self {
+        let sum =
+            |of: fn(&SharedCounters) -> &Gauge| shared.iter().map(|shared| of(shared).get()).sum();
+        Self {
+            unrouted: sum(|shared| &shared.slots_unrouted),
+            missing: sum(|shared| &shared.slots_missing),
+            stranded: sum(|shared| &shared.slots_stranded),
+            leaderless: sum(|shared| &shared.slots_leaderless),
+            replicas: sum(|shared| &shared.replicas),
+            sole: sum(|shared| &shared.slots_sole),
+            shelved: sum(|shared| &shared.wal.inactive_replicas),
+            has_disk_trouble: SharedCounters::disk_fault(shared) > 0,
+            visitors,
+        }
+    }
+}
+
+/// Disk health with hysteresis: decides when other nodes should take over this node's leaderships.
+#[derive(Debug, Default)]
+pub(super) struct DiskHealth {
+    pub(super) is_unhealthy: bool,
+    /// Since when the observations have contradicted that state.
+    differs_since: Option<Moment>,
+}
+
+impl DiskHealth {
+    pub(super) fn observe(&mut self, now: Moment, has_fault: bool) {
+        self.differs_since =
+            (has_fault != self.is_unhealthy).then(|| self.differs_since.unwrap_or(now));
+        let needed = if self.is_unhealthy { HEALTHY_AFTER } else { UNHEALTHY_AFTER };
+        self.is_unhealthy ^=
+            self.differs_since.take_if(|since| now.since(*since) >= needed).is_some();
+    }
+}
 
 /// The latest report of this node and of each peer.
 #[derive(Debug, Default)]
@@ -150,5 +219,31 @@ impl Node {
             self.actions.push_back(NodeAction::Say(line));
             self.actions.push_back(NodeAction::Control(Control::PauseMoves(paused)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brief_fault_or_recovery_does_not_change_the_state() {
+        let mut health = DiskHealth::default();
+        let seen = [
+            (0, true),
+            (1, false),
+            (2, true),
+            (3, true),
+            (4, false),
+            (9, true),
+            (10, false),
+            (19, false),
+            (20, false),
+        ];
+        let unhealthy = seen.into_iter().filter_map(|(second, has_fault)| {
+            health.observe(Moment(0) + Duration::from_secs(second), has_fault);
+            health.is_unhealthy.then_some(second)
+        });
+        assert_eq!(unhealthy.collect::<Vec<_>>(), [3, 4, 9, 10, 19]);
     }
 }

@@ -7,7 +7,6 @@
 mod acknowledgement;
 pub(crate) mod activation;
 pub(crate) mod change_feed;
-pub(crate) mod durability;
 mod effects;
 pub(crate) mod eviction;
 pub(crate) mod fast_path;
@@ -16,19 +15,16 @@ mod key_counts;
 pub(crate) mod local_slot;
 pub(crate) mod marks;
 mod mutation;
-mod owners;
 pub(crate) mod partition;
 mod prefetch;
-mod renames;
 mod replicas;
 pub(crate) mod routes;
-mod routing;
 mod scratch;
 mod second_voter;
 mod serve;
 pub(crate) mod successor;
 mod turn_budget;
-mod wal;
+pub(crate) mod wal;
 pub(crate) mod watched_keys;
 
 use std::collections::BTreeMap;

@@ -1,9 +1,8 @@
 //! Tests that script several shards together.
 
-mod catch_up;
 mod cluster;
-mod deposed;
 mod keyspace;
+mod leader_change;
 mod memory;
 mod node;
 mod ordering;

@@ -9,7 +9,7 @@ use piccolo_schema::ids::{Slot, Term, Version};
 use slab::Slab;
 use smallvec::SmallVec;
 
-use super::durability::Durability;
+use super::wal::Durability;
 use crate::shard::context::settings::Acks;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::Requester;

@@ -8,9 +8,9 @@ use piccolo_schema::ids::{Era, Slot, Version};
 use piccolo_store::Tables;
 use piccolo_wal::position::{SlotPosition, SlotState};
 
-use super::durability::Durability;
 use super::history::History;
 use super::local_slot::LocalSlot;
+use super::wal::Durability;
 use crate::shard::mesh::work::Work;
 
 /// A change that was just applied to a slot's entries. It may not be committed yet.

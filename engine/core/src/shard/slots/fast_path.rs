@@ -17,8 +17,8 @@ use piccolo_schema::time::Now;
 use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
-use super::durability::Durability;
 use super::local_slot::LocalSlot;
+use super::wal::Durability;
 use crate::shard::context::Context;
 
 /// Access to the other shards of a node. A borrowed shard must be released after one command, since

@@ -1,15 +1,197 @@
-//! Connects the slots to the WAL: supplies checkpoints, and releases what waited for an fsync.
+//! The slots' side of the WAL. It supplies checkpoints, makes replies and follower acknowledgements
+//! wait for an fsync, and refuses writes during a disk fault.
 
-use piccolo_schema::ids::Slot;
+use std::collections::VecDeque;
+
+use piccolo_command::Command;
+use piccolo_command::run::any_command;
+use piccolo_ring::group::Lane;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::link::RequestKind;
+use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::time::Now;
+use piccolo_store::Tables;
+use piccolo_store::record::{self, Record};
+use piccolo_wal::SyncPolicy;
 use piccolo_wal::inactive_replicas::InactiveReplicas;
-use piccolo_wal::message::DiskStatus;
+use piccolo_wal::message::{DiskFault, DiskStatus};
 use piccolo_wal::position::{SlotSource, SlotState};
+use piccolo_wal::replay::Replay;
+use piccolo_wal::wal_buffer::WalBuffer;
 
 use super::Slots;
 use super::local_slot::LocalSlot;
 use super::partition::SlotPartition;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::work::Work;
+use crate::shard::peers::Peers;
+use crate::stats::counters::SharedCounters;
+use crate::stats::disk::WalBufferGauges;
+
+/// The peak WAL backlog decays by 1/128 at each tick, so it halves in about four seconds.
+const BACKLOG_DECAY_DIVISOR: u64 = 128;
+
+/// A shard's WAL state.
+#[derive(Debug)]
+pub(crate) struct Durability {
+    pub(crate) wal: WalBuffer,
+    /// The state replayed from the WAL, until the node enters its cluster.
+    pub(crate) replay: Option<Replay>,
+    pub(crate) inactive: InactiveReplicas,
+    /// Whether commands must check the disk's state, rather than only append their changes.
+    needs_disk_check: bool,
+    /// Messages to other nodes, each sent once the block with its sequence number is durable.
+    deferred: VecDeque<(u64, NodeId, SlotMessage)>,
+}
+
+impl Durability {
+    pub(crate) fn new(wal: WalBuffer, replay: Replay) -> Self {
+        Self {
+            wal,
+            replay: Some(replay),
+            inactive: InactiveReplicas::default(),
+            needs_disk_check: true,
+            deferred: VecDeque::new(),
+        }
+    }
+
+    /// Called after each change, which may have filled the WAL buffer.
+    #[inline]
+    pub(super) fn check_backlog(&mut self) {
+        self.needs_disk_check |= self.wal.is_over_limit() || self.wal.has_unlogged_slots();
+    }
+
+    /// Called for records from the slot's leader. The leader does not wait for this disk, so if the
+    /// disk cannot take them, the slot becomes unlogged until its next checkpoint.
+    #[inline]
+    pub(super) fn on_follower_change(&mut self, slot: Slot, table: &Tables, records: &[u8]) {
+        if !self.wal.keeps_up() && !self.accepts_while_behind(table, records) {
+            self.wal.fall_behind(slot, table.bytes());
+        }
+    }
+
+    /// Called for a snapshot from the slot's leader.
+    pub(super) fn on_follower_snapshot(&mut self, slot: Slot, table: &Tables) {
+        self.on_follower_change(slot, table, &[]);
+        self.wal.expect_snapshot(slot, table.bytes());
+    }
+
+    #[cold]
+    fn accepts_while_behind(&self, table: &Tables, mut records: &[u8]) -> bool {
+        match self.wal.fault() {
+            None => self.wal.has_capacity_for(table.bytes()),
+            Some(DiskFault::Full) => {
+                let first = record::take_next(&mut records);
+                matches!(
+                    first,
+                    Ok(Some((_, Record::Delete(_) | Record::Rename(_) | Record::Clear)))
+                ) && !self.wal.is_over_limit()
+            }
+            Some(_) => false,
+        }
+    }
+
+    /// Whether a message acknowledges a change that must be durable first. During a disk fault it
+    /// is sent anyway; otherwise a slot that needs this vote could not even change its voters.
+    #[inline]
+    pub(super) fn must_defer(&self, message: &SlotMessage) -> bool {
+        self.is_unsynced(message.slot)
+            && matches!(message.body, Body::Ack { member: true, .. })
+            && self.wal.fault().is_none()
+    }
+
+    /// Sends a message once the slot's current state is durable. If the disk is behind or the slot
+    /// is unlogged, the message is dropped, and the other node asks again.
+    pub(crate) fn send_when_durable(
+        &mut self,
+        peers: &mut Peers,
+        to: NodeId,
+        message: SlotMessage,
+    ) {
+        if self.wal.is_unlogged(message.slot) {
+            self.wal.prioritize_checkpoint(message.slot);
+        } else if !self.wal.is_behind() {
+            self.deferred.push_back((self.wal.request_sync(), to, message));
+            self.send_durable_messages(peers);
+        }
+    }
+
+    pub(super) fn send_durable_messages(&mut self, peers: &mut Peers) {
+        while let Some((_, to, message)) =
+            self.deferred.pop_front_if(|(block_seq, ..)| self.wal.has_synced(*block_seq))
+        {
+            peers.send(to, Lane::Ordinary, message);
+        }
+    }
+
+    #[inline]
+    fn is_unsynced(&self, slot: Slot) -> bool {
+        self.wal.synced_until(slot).is_some()
+    }
+
+    /// Whether the state of the disk allows a command to take the fast path.
+    #[inline]
+    pub(super) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
+        !self.needs_disk_check || !writes && !self.is_unsynced(slot)
+    }
+
+    /// The disk fault for which a request is refused, if any. A read is refused too if it would
+    /// have to wait for a disk that is not writing.
+    #[inline]
+    pub(super) fn refusal(&self, slot: Slot, kind: RequestKind, body: &[u8]) -> Option<DiskFault> {
+        self.wal.fault().filter(|fault| {
+            (*fault != DiskFault::Full || self.wal.is_unlogged(slot)) && self.is_unsynced(slot)
+                || any_command(kind, body, |command| self.refusal_of(command).is_some())
+        })
+    }
+
+    /// The disk fault for which a command is refused, if any. A full disk still allows deletes,
+    /// which take less space than they save in the next WAL rewrite.
+    pub(super) fn refusal_of(&self, command: &Command) -> Option<DiskFault> {
+        let deletes = |fault| fault == DiskFault::Full && command.only_deletes();
+        self.wal.fault().filter(|fault| command.is_write() && !deletes(*fault))
+    }
+
+    /// Whether a request that was already admitted must wait for the disk (backpressure). It may
+    /// come from another node, or make a change so long that the check in the next turn would be
+    /// too late.
+    #[inline]
+    pub(super) fn must_wait(&self, work: &Work<'_>) -> bool {
+        let wal = &self.wal;
+        (wal.is_over_limit() || wal.is_behind() || wal.awaits_checkpoint(work.head.slot))
+            && work.writes()
+            && self.refusal(work.head.slot, work.head.kind, work.body).is_none()
+    }
+
+    /// Checks how far the disk is behind. Returns whether writes must wait in this or any other
+    /// shard, since the clients of each shard write to all shards.
+    #[inline]
+    pub(crate) fn begin_turn(&mut self, now: Now, shared: &[SharedCounters], index: u16) -> bool {
+        let gauges = &shared[usize::from(index)].wal;
+        let waits = self.wal.begin_turn(now);
+        if waits && gauges.delays_writes.get() == 0 {
+            gauges.delays.set(gauges.delays.get() + 1);
+        }
+        self.needs_disk_check = waits
+            || self.wal.policy == SyncPolicy::Always
+            || self.wal.fault().is_some()
+            || self.wal.has_unlogged_slots();
+        gauges.delays_writes.set(waits.into());
+        shared.iter().any(|shared| shared.wal.delays_writes.get() != 0)
+    }
+
+    pub(crate) fn publish(&self, gauges: &WalBufferGauges) {
+        let is_late = self.wal.is_behind() || self.wal.has_overdue_unlogged_slots();
+        let late = is_late.then_some(DiskFault::Stalled);
+        gauges.fault.set(self.wal.fault().or(late).map_or(0, DiskFault::metric_value));
+        gauges.lag_micros.set(self.wal.lag().as_micros() as u64);
+        let remembered =
+            gauges.backlog_bytes.get() / BACKLOG_DECAY_DIVISOR * (BACKLOG_DECAY_DIVISOR - 1);
+        gauges.backlog_bytes.set(remembered.max(self.wal.unsynced_bytes() as u64));
+        gauges.durable_until.set(self.wal.durable_until().0);
+    }
+}
 
 /// The active and inactive replicas of a shard.
 struct ShardReplicas<'a> {
@@ -95,5 +277,73 @@ impl Slots {
             context.counters.tally.bytes() + disk.inactive.bytes(),
             disk.inactive.len(),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::ClusterId;
+    use piccolo_wal::DiskSettings;
+    use piccolo_wal::message::DiskStatus;
+
+    use super::*;
+    use crate::shard::testing::{connect, send_line, single_shard};
+    use crate::shard::{Control, Shard};
+
+    /// A shard whose writes wait once a megabyte is not yet durable.
+    fn shard(sync: SyncPolicy) -> Shard {
+        let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
+        shard.enable_wal(&DiskSettings { path: "d".into(), sync }, cluster, 1 << 20);
+        shard.control(Control::Enter { cluster, create: true });
+        sync_all(&mut shard, None);
+        shard
+    }
+
+    /// Reports all blocks as durable. Returns how many there were.
+    fn sync_all(shard: &mut Shard, fault: Option<DiskFault>) -> usize {
+        let blocks = std::iter::from_fn(|| shard.take_block(true)).count();
+        shard.on_disk_status(DiskStatus { synced: u64::MAX, rewrites: 0, fault });
+        blocks
+    }
+
+    #[test]
+    fn with_sync_always_no_client_sees_a_write_before_it_is_durable() {
+        let mut shard = shard(SyncPolicy::Always);
+        let [writer, reader, other] = [(); 3].map(|()| connect(&mut shard));
+        assert_eq!(send_line(&mut shard, writer, "SET k v"), "");
+        assert_eq!(send_line(&mut shard, reader, "GET k"), "");
+        assert_eq!(send_line(&mut shard, other, "GET other"), "$-1\r\n");
+        sync_all(&mut shard, None);
+        assert_eq!(
+            [writer, reader].map(|client| send_line(&mut shard, client, "")),
+            ["+OK\r\n", "$1\r\nv\r\n"]
+        );
+    }
+
+    #[test]
+    fn short_commands_that_make_long_changes_wait_for_the_disk_within_a_turn() {
+        let mut shard = shard(SyncPolicy::EverySecond);
+        let client = connect(&mut shard);
+        let copies = "COPY {k}a {k}b REPLACE\n".repeat(40);
+        let mut output =
+            send_line(&mut shard, client, &format!("SETRANGE {{k}}a 600000 x\n{copies}"));
+        for _ in 0..20 {
+            assert!(sync_all(&mut shard, None) <= 2);
+            output += &send_line(&mut shard, client, "");
+        }
+        assert_eq!(output, format!(":600001\r\n{}", ":1\r\n".repeat(40)));
+    }
+
+    #[test]
+    fn on_a_full_disk_keys_are_only_deleted_and_no_transaction_is_done_in_part() {
+        let mut shard = shard(SyncPolicy::EverySecond);
+        let client = connect(&mut shard);
+        send_line(&mut shard, client, "MSET a 1 b 2\nMULTI\nSET new 1\nDEL a");
+        sync_all(&mut shard, Some(DiskFault::Full));
+        for refused in ["EXEC", "EXPIRE a 100", "MSET a 3 c 4"] {
+            assert!(send_line(&mut shard, client, refused).contains("MISCONF"), "{refused}");
+        }
+        assert_eq!(send_line(&mut shard, client, "DEL a\nFLUSHALL"), ":1\r\n+OK\r\n");
+        assert_eq!(send_line(&mut shard, client, "EXISTS b"), ":0\r\n");
     }
 }

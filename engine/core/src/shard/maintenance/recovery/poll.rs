@@ -2,7 +2,6 @@
 //! it holds, and the most recent replica recovers the slot. `docs/replication.md` explains why that
 //! is safe.
 
-mod answers;
 mod messages;
 mod surplus;
 mod verdict;
@@ -23,8 +22,7 @@ use crate::shard::context::members::PollMode;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::activation::era_by_clock;
-use answers::replica_status;
-use messages::{ANSWER_VALIDITY, PollMessage, query_number_at};
+use messages::{ANSWER_VALIDITY, PollMessage, confirm_durable, query_number_at, replica_status};
 use surplus::SurplusReplicas;
 use verdict::{ReplicaStatus, Role, Verdict, may_lack_writes, tie_breaker, verdict};
 use window::QueryWindow;
@@ -215,7 +213,7 @@ impl RecoveryPolls {
                     self.conclude(slots, env, slot, losses);
                 }
             }
-            PollMessage::DurableQuery => answers::confirm_durable(slots, env, from, slot, number),
+            PollMessage::DurableQuery => confirm_durable(slots, env, from, slot, number),
             PollMessage::Durable => self.surplus.on_durable(slots, slot, number),
         }
         message.term == Term(0)

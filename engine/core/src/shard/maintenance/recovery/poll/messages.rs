@@ -1,14 +1,18 @@
-//! The messages of a recovery poll. They are encoded as replication messages of term 0, which no
-//! replica sends. Nodes that do not support polls read them as a position query and its answer.
+//! The messages of a recovery poll, and a shard's answers to them. They are encoded as replication
+//! messages of term 0, which no replica sends. Nodes that do not support polls read them as a
+//! position query and its answer.
 
 use std::time::Duration;
 
-use piccolo_schema::ids::{Era, Slot, Term, Version};
+use piccolo_ring::group::{Group, Lane};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Changes, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_wal::position::SlotPosition;
 
 use super::verdict::{ReplicaStatus, Role};
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
 
 /// An answer's `epoch` field holds an index into this array; the next index means
 /// [`PollMessage::Durable`].
@@ -76,6 +80,43 @@ impl PollMessage {
             }
             (_, &Body::Ack { last, .. }) => Some((held(last, Role::Follower), 0)),
             _ => None,
+        }
+    }
+}
+
+/// The position and role of this shard's replica of a slot.
+pub(super) fn replica_status(slots: &Slots, slot: Slot) -> ReplicaStatus {
+    let leads = slots.group(slot).is_some_and(Group::is_leader);
+    match (slots.local_slots[slots.slot_index(slot)].position(), slots.inactive_replica(slot)) {
+        (Some(position), _) => {
+            ReplicaStatus { position, role: if leads { Role::Leader } else { Role::Follower } }
+        }
+        (None, Some(inactive)) => {
+            ReplicaStatus { position: inactive.position, role: Role::Inactive }
+        }
+        (None, None) => ReplicaStatus::default(),
+    }
+}
+
+/// Confirms that the requester's inactive replica is no longer needed, if so, once the slot is
+/// durable here. A leader that may serve has every committed change.
+pub(super) fn confirm_durable(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    requester: NodeId,
+    slot: Slot,
+    number: u32,
+) {
+    let target_count = env.context.target.placement.owners(slot).len();
+    let has_enough_replicas = slots.group(slot).is_some_and(|group| {
+        let replicas = group.config().voters.len() - usize::from(group.placeholder().is_some());
+        group.config().has(requester) || replicas >= target_count
+    });
+    if has_enough_replicas && slots.may_serve(&env.context, slots.slot_index(slot)) {
+        let message = PollMessage::Durable.message(slot, number);
+        match &mut slots.feed.disk {
+            Some(disk) => disk.send_when_durable(&mut env.peers, requester, message),
+            None => env.peers.send(requester, Lane::Ordinary, message),
         }
     }
 }
