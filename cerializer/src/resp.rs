@@ -1,5 +1,8 @@
 //! The client side of RESP2, for the commands that the native protocol lacks. No I/O.
 
+use piccolo_resp::value;
+pub use piccolo_resp::value::{Token, tokens};
+
 /// A pipeline of encoded commands.
 #[derive(Debug, Default)]
 pub struct Commands {
@@ -38,37 +41,10 @@ impl Commands {
     }
 }
 
-/// A scalar reply, or the header of an array. Replies are never parsed into trees, which would take
-/// many times their bytes, and a stack as deep as a script chooses to nest them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Token<'a> {
-    /// Such as `OK`.
-    Status(&'a [u8]),
-    /// An error message.
-    Error(&'a [u8]),
-    /// An integer.
-    Integer(i64),
-    /// Any bytes.
-    Bulk(&'a [u8]),
-    /// A null bulk string or null array.
-    Null,
-    /// This many elements follow.
-    Array(u32),
-}
-
 /// The input is not valid RESP2.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the node sent invalid RESP")]
 pub struct Malformed;
-
-/// The tokens of replies that [`Progress`] has found complete.
-pub fn tokens(mut bytes: &[u8]) -> impl Iterator<Item = Token<'_>> {
-    std::iter::from_fn(move || {
-        let (token, length) = first_token(bytes).ok()??;
-        bytes = &bytes[length..];
-        Some(token)
-    })
-}
 
 /// Finds the end of a pipeline's replies incrementally, as they arrive.
 #[derive(Debug)]
@@ -90,7 +66,8 @@ impl Progress {
     /// The input is not valid RESP2.
     pub fn is_whole(&mut self, received: &[u8]) -> Result<bool, Malformed> {
         while self.tokens_due > 0 {
-            let Some((token, length)) = first_token(&received[self.bytes_seen..])? else { break };
+            let first = value::first_token(&received[self.bytes_seen..]).or(Err(Malformed))?;
+            let Some((token, length)) = first else { break };
             self.bytes_seen += length;
             self.tokens_due -= 1;
             if let Token::Array(count) = token {
@@ -99,27 +76,6 @@ impl Progress {
         }
         Ok(self.tokens_due == 0)
     }
-}
-
-/// The first token and its length; `None` if it is incomplete.
-fn first_token(bytes: &[u8]) -> Result<Option<(Token<'_>, usize)>, Malformed> {
-    let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
-    let after_line = end + 2;
-    let token = match &bytes[..end] {
-        b"$-1" | b"*-1" => Token::Null,
-        [b'+', text @ ..] => Token::Status(text),
-        [b'-', text @ ..] => Token::Error(text),
-        [b':', digits @ ..] => Token::Integer(number(digits)?),
-        [b'*', digits @ ..] => Token::Array(number(digits)?),
-        [b'$', digits @ ..] => {
-            let end = after_line + number::<u32>(digits)? as usize;
-            return Ok(
-                (bytes.len() >= end + 2).then(|| (Token::Bulk(&bytes[after_line..end]), end + 2))
-            );
-        }
-        _ => return Err(Malformed),
-    };
-    Ok(Some((token, after_line)))
 }
 
 /// Parses a decimal number.
@@ -134,7 +90,6 @@ pub fn number<T: std::str::FromStr>(digits: &[u8]) -> Result<T, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn replies_are_complete_with_their_last_byte() {
@@ -142,14 +97,6 @@ mod tests {
         let mut progress = Progress::of(&Commands { bytes: Vec::new(), count: 3 });
         for end in 0..=replies.len() {
             assert_eq!(progress.is_whole(&replies[..end]), Ok(end == replies.len()));
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn no_token_reaches_beyond_its_bytes(text in "([*$:+x-]|[0-9]{1,21}|\r\n){0,12}") {
-            let length = first_token(text.as_bytes()).ok().flatten().map_or(0, |(_, bytes)| bytes);
-            prop_assert!(length <= text.len());
         }
     }
 }

@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
+use piccolo_resp::value::{Token, first_token};
 use piccolo_schema::key_slot::slot_of;
 
 use crate::protocol::{HandshakeSettings, encode_command};
@@ -165,37 +166,28 @@ const DEPTH_MAX: u32 = 8;
 
 /// Consumes one value from the start of `rest`; `None` if it is incomplete.
 fn parse(rest: &mut &[u8], depth: u32) -> Result<Option<Value>, String> {
-    let Some(end) = rest.windows(2).position(|two| two == b"\r\n") else { return Ok(None) };
-    let line = String::from_utf8_lossy(&rest[..end]).into_owned();
-    *rest = &rest[end + 2..];
-    let number = || line.get(1..).and_then(|n| n.parse::<i64>().ok()).ok_or("invalid integer");
-    match line.as_bytes().first() {
-        Some(b'+') => Ok(Some(Value::Text(line[1..].to_owned()))),
-        Some(b':') => Ok(Some(Value::Number(number()?))),
-        Some(b'_') => Ok(Some(Value::Null)),
-        Some(b'-') => Err(format!(
+    let input = *rest;
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let invalid = || {
+        let line = input.split(|byte| *byte == b'\r').next().unwrap_or_default();
+        format!("invalid RESP reply: {:?}", text(line))
+    };
+    let Some((token, length)) = first_token(input).map_err(|_| invalid())? else { return Ok(None) };
+    *rest = &input[length..];
+    match token {
+        Token::Status(bytes) | Token::Bulk(bytes) => Ok(Some(Value::Text(text(bytes)))),
+        Token::Integer(number) => Ok(Some(Value::Number(number))),
+        Token::Null => Ok(Some(Value::Null)),
+        Token::Error(why) => Err(format!(
             "answered {:?}; connect to the port for cluster clients (piccolo --cluster-client), \
              or use resp:// for a standalone server",
-            &line[1..]
+            text(why)
         )),
-        Some(b'$' | b'*') if number()? < 0 => Ok(Some(Value::Null)),
-        Some(b'$') => {
-            let length = number()? as usize;
-            let Some(text) = rest.get(..length) else { return Ok(None) };
-            let Some(after) = rest.get(length + 2..) else { return Ok(None) };
-            let text = String::from_utf8_lossy(text).into_owned();
-            *rest = after;
-            Ok(Some(Value::Text(text)))
+        Token::Array(count) if depth < DEPTH_MAX => {
+            let items = (0..count).map(|_| parse(rest, depth + 1));
+            Ok(items.collect::<Result<Option<_>, _>>()?.map(Value::Array))
         }
-        Some(b'*') if depth < DEPTH_MAX => {
-            let mut items = Vec::new();
-            for _ in 0..number()? {
-                let Some(item) = parse(rest, depth + 1)? else { return Ok(None) };
-                items.push(item);
-            }
-            Ok(Some(Value::Array(items)))
-        }
-        _ => Err(format!("invalid RESP reply: {line:?}")),
+        Token::Array(_) => Err(invalid()),
     }
 }
 

@@ -1,4 +1,7 @@
-//! Splits encoded RESP replies, so that a shard can merge replies from other shards and nodes.
+//! Reads encoded RESP replies in place, without allocating.
+//!
+//! * [`skip`] and [`array_items`] split replies, so that a shard can merge those of other shards.
+//! * [`first_token`] and [`tokens`] decode RESP2 for clients.
 
 use super::number;
 
@@ -23,15 +26,8 @@ pub fn skip(bytes: &[u8]) -> Result<Option<usize>, NotAReply> {
         match header {
             Header::Scalar => {}
             Header::Bulk(length) => {
-                let Some(end) = usize::try_from(length).ok().and_then(|l| at.checked_add(l + 2))
-                else {
-                    return Ok(None);
-                };
-                match bytes.get(end - 2..end) {
-                    Some(b"\r\n") => at = end,
-                    Some(_) => return Err(NotAReply),
-                    None => return Ok(None),
-                }
+                let Some(end) = bulk_end(bytes, at, length)? else { return Ok(None) };
+                at = end;
             }
             Header::Values(more) => values = values.checked_add(more).ok_or(NotAReply)?,
         }
@@ -77,6 +73,58 @@ pub fn bulk(reply: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// A scalar RESP2 reply, or the header of an array. A tree would take many times the bytes of its
+/// reply, and a stack as deep as a script chooses to nest it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Token<'a> {
+    /// Such as `OK`.
+    Status(&'a [u8]),
+    /// An error message.
+    Error(&'a [u8]),
+    /// An integer.
+    Integer(i64),
+    /// Any bytes.
+    Bulk(&'a [u8]),
+    /// A null bulk string, a null array, or the null of RESP3.
+    Null,
+    /// This many elements follow.
+    Array(u32),
+}
+
+/// The first token in `bytes` and its length; `None` if it is incomplete. It scans only the header
+/// line, so trying again after each read costs nothing for a long bulk string.
+///
+/// # Errors
+///
+/// The bytes do not start like a [`Token`].
+#[inline]
+pub fn first_token(bytes: &[u8]) -> Result<Option<(Token<'_>, usize)>, NotAReply> {
+    let Some((header, after_line)) = line(bytes, 0)? else { return Ok(None) };
+    let text = &bytes[1..after_line - 2];
+    let token = match (bytes[0], header) {
+        (b'$', Header::Bulk(length)) => {
+            let end = bulk_end(bytes, after_line, length)?;
+            return Ok(end.map(|end| (Token::Bulk(&bytes[after_line..end - 2]), end)));
+        }
+        (b'*', Header::Values(count)) => Token::Array(count.try_into().or(Err(NotAReply))?),
+        (b'$' | b'*' | b'_', _) => Token::Null,
+        (b'+', _) => Token::Status(text),
+        (b'-', _) => Token::Error(text),
+        (b':', _) => Token::Integer(number::parse_i64(text).ok_or(NotAReply)?),
+        _ => return Err(NotAReply),
+    };
+    Ok(Some((token, after_line)))
+}
+
+/// The tokens of `bytes`, up to the first that is incomplete or invalid.
+pub fn tokens(mut bytes: &[u8]) -> impl Iterator<Item = Token<'_>> {
+    std::iter::from_fn(move || {
+        let (token, length) = first_token(bytes).ok()??;
+        bytes = &bytes[length..];
+        Some(token)
+    })
+}
+
 enum Header {
     /// The line is the value.
     Scalar,
@@ -111,6 +159,20 @@ fn line(bytes: &[u8], at: usize) -> Result<Option<(Header, usize)>, NotAReply> {
         _ => Header::Scalar,
     };
     Ok(Some((header, at + 1 + length + 1)))
+}
+
+/// The offset after the `length` bytes at `bytes[at..]` and their CRLF; `None` if some are missing.
+#[inline]
+fn bulk_end(bytes: &[u8], at: usize, length: u64) -> Result<Option<usize>, NotAReply> {
+    let Some(end) = usize::try_from(length).ok().and_then(|length| at.checked_add(length + 2))
+    else {
+        return Ok(None);
+    };
+    match bytes.get(end - 2..end) {
+        Some(b"\r\n") => Ok(Some(end)),
+        Some(_) => Err(NotAReply),
+        None => Ok(None),
+    }
 }
 
 fn pairs(count: Option<u64>) -> Result<u64, NotAReply> {
@@ -219,6 +281,12 @@ mod tests {
         }
 
         #[test]
+        fn no_token_reaches_beyond_its_bytes(text in "([*$:+x-]|[0-9]{1,21}|\r\n){0,12}") {
+            let length = first_token(text.as_bytes()).ok().flatten().map_or(0, |(_, bytes)| bytes);
+            prop_assert!(length <= text.len());
+        }
+
+        #[test]
         fn any_bytes_are_measured_or_refused(bytes in prop::collection::vec(
             prop::sample::select(&b"+-:$*_#,(!=%~>|0123456789\r\na"[..]), 0..40,
         )) {
@@ -227,6 +295,25 @@ mod tests {
             }
             let _ = array_items(&bytes).map(Iterator::count);
             let _ = (integer(&bytes), bulk(&bytes));
+        }
+    }
+
+    #[test]
+    fn every_kind_of_token_is_read() {
+        let bytes = b"+OK\r\n*2\r\n$4\r\na\r\nb\r\n:-1\r\n$-1\r\n*-1\r\n_\r\n-ERR no\r\n$1\r\n";
+        let wanted = [
+            Token::Status(b"OK"),
+            Token::Array(2),
+            Token::Bulk(b"a\r\nb"),
+            Token::Integer(-1),
+            Token::Null,
+            Token::Null,
+            Token::Null,
+            Token::Error(b"ERR no"),
+        ];
+        assert_eq!(tokens(bytes).collect::<Vec<_>>(), wanted);
+        for bytes in [":x\r\n", "%1\r\n", "*4294967296\r\n", "$1\r\naxx"] {
+            assert_eq!(first_token(bytes.as_bytes()), Err(NotAReply), "{bytes:?}");
         }
     }
 

@@ -1,5 +1,8 @@
 //! RESP2, the Redis protocol, as far as simple commands need it.
 
+use piccolo_resp::number::parse_u64;
+use piccolo_resp::value::{Token, first_token};
+
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
 /// One connection that speaks RESP.
@@ -106,56 +109,31 @@ fn reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
     if input.starts_with(b"+OK\r\n") {
         return Ok(Some((5, Answer::Done)));
     }
-    let Some(&kind) = input.first() else { return Ok(None) };
-    if kind == b'$' {
-        return bulk_reply(input);
-    }
-    let Some(line) = line(input)? else { return Ok(None) };
-    let answer = match kind {
-        b'+' | b':' => Answer::Done,
-        b'_' => Answer::Absent,
-        b'-' => error(&line[1..]),
-        _ => return Err(ProtocolError::of_bytes("unexpected RESP type", input)),
+    let invalid = |_| ProtocolError::of_bytes("invalid RESP reply", input);
+    let Some((token, bytes)) = first_token(input).map_err(invalid)? else {
+        return check_incomplete(input).map(|()| None);
     };
-    Ok(Some((line.len() + 2, answer)))
+    let answer = match token {
+        Token::Bulk(value) => Answer::Value(value),
+        Token::Null => Answer::Absent,
+        Token::Status(_) | Token::Integer(_) => Answer::Done,
+        Token::Error(text) => error(text),
+        Token::Array(_) => return Err(ProtocolError::of_bytes("unexpected RESP type", input)),
+    };
+    Ok(Some((bytes, answer)))
 }
 
-#[inline]
-fn bulk_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
-    let Some(line) = line(input)? else { return Ok(None) };
-    if line == b"$-1" {
-        return Ok(Some((5, Answer::Absent)));
-    }
-    let wrong = || ProtocolError::of_bytes("invalid bulk length", input);
-    let mut length = 0_usize;
-    for digit in &line[1..] {
-        let digit = digit.wrapping_sub(b'0');
-        if digit > 9 || length > super::REPLY_BYTES_MAX {
-            return Err(wrong());
-        }
-        length = length * 10 + usize::from(digit);
-    }
-    if line.len() == 1 || length > super::REPLY_BYTES_MAX {
-        return Err(wrong());
-    }
-    let from = line.len() + 2;
-    match input.get(from + length..from + length + 2) {
-        Some(b"\r\n") => Ok(Some((from + length + 2, Answer::Value(&input[from..from + length])))),
-        Some(_) => Err(ProtocolError::of_bytes("missing CRLF after a value", input)),
-        None => Ok(None),
-    }
-}
-
-/// The first line, without CRLF.
-#[inline]
-fn line(input: &[u8]) -> Result<Option<&[u8]>, ProtocolError> {
-    let window = &input[..input.len().min(LINE_BYTES_MAX)];
-    match window.iter().position(|&byte| byte == b'\r') {
-        Some(at) if at + 1 == input.len() => Ok(None),
-        Some(at) if input[at + 1] == b'\n' => Ok(Some(&input[..at])),
-        None if input.len() < LINE_BYTES_MAX => Ok(None),
-        _ => Err(ProtocolError::of_bytes("invalid RESP line", input)),
-    }
+/// Refuses the start of a reply whose rest is not worth waiting for.
+fn check_incomplete(input: &[u8]) -> Result<(), ProtocolError> {
+    let line_end = input.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\r');
+    let is_too_long = |digits| parse_u64(digits) > Some(super::REPLY_BYTES_MAX as u64);
+    let what = match line_end.map(|end| input.split_at(end)) {
+        Some(([b'$', digits @ ..], _)) if is_too_long(digits) => "invalid bulk length",
+        Some((_, [b'\r'] | [b'\r', b'\n', ..])) => return Ok(()),
+        None if input.len() < LINE_BYTES_MAX => return Ok(()),
+        _ => "invalid RESP line",
+    };
+    Err(ProtocolError::of_bytes(what, input))
 }
 
 /// Maximum length of a line, as in Redis.
@@ -230,6 +208,14 @@ mod tests {
             let mut resp = Resp::new(&HandshakeSettings::default());
             assert!(resp.decode(input, &mut |_| ()).is_err(), "{}", input.escape_ascii());
         }
+    }
+
+    #[test]
+    fn a_reply_that_would_be_too_long_is_refused_before_its_end() {
+        for input in [&b"$99999999999\r\n"[..], &vec![b'+'; LINE_BYTES_MAX]] {
+            assert!(reply(input).is_err());
+        }
+        assert_eq!(reply(&vec![b'+'; LINE_BYTES_MAX - 1]), Ok(None));
     }
 
     #[test]
