@@ -3,8 +3,6 @@
 //! Each module below is re-exported by the module of the same path, so that old imports resolve.
 //! The aliases of methods are in the crate that defines their type.
 
-use crate::admin::Status;
-use crate::admin::status::MemberState;
 use crate::config::Config;
 
 pub(crate) mod root {
@@ -309,6 +307,28 @@ pub(crate) mod admin {
     #[deprecated = "renamed to `AdminSocket`"]
     #[doc(hidden)]
     pub type Door = crate::admin::AdminSocket;
+
+    #[deprecated = "moved to `piccolo_admin_api::health`"]
+    #[doc(hidden)]
+    pub mod health {
+        pub use piccolo_admin_api::health::*;
+    }
+
+    #[deprecated = "moved to `piccolo_admin_api::status`"]
+    #[doc(hidden)]
+    pub mod status {
+        pub use piccolo_admin_api::status::*;
+
+        #[deprecated = "renamed to `BootstrapStatus`"]
+        #[doc(hidden)]
+        pub type Founding = BootstrapStatus;
+    }
+
+    #[deprecated = "moved to `piccolo_admin_api::verdict`"]
+    #[doc(hidden)]
+    pub mod verdict {
+        pub use piccolo_admin_api::verdict::*;
+    }
 }
 
 pub(crate) mod admin_reply {
@@ -319,57 +339,60 @@ pub(crate) mod admin_reply {
     }
 }
 
-pub(crate) mod admin_status {
-    #[deprecated = "renamed to `BootstrapStatus`"]
+pub(crate) mod admin_recovery {
+    #[deprecated = "moved to `piccolo_admin_api::recovery`"]
     #[doc(hidden)]
-    pub type Founding = crate::admin::status::BootstrapStatus;
+    pub type RecoveryReply = piccolo_admin_api::recovery::RecoveryReply;
+}
+
+pub(crate) mod admin_routes {
+    #[deprecated = "moved to `piccolo_admin_api::ring`"]
+    #[doc(hidden)]
+    pub type LocateReply = piccolo_admin_api::ring::LocateReply;
+
+    #[deprecated = "moved to `piccolo_admin_api::ring`"]
+    #[doc(hidden)]
+    pub type RingReply = piccolo_admin_api::ring::RingReply;
 }
 
 pub(crate) mod cli {
-    #[deprecated = "renamed to `QueryFlags`"]
+    #[deprecated = "renamed to `piccolo_cli::QueryFlags`"]
     #[doc(hidden)]
-    pub type AskFlags = crate::cli::QueryFlags;
-}
+    pub type AskFlags = piccolo_cli::QueryFlags;
 
-pub(crate) mod cli_http {
-    #[deprecated = "renamed to `TIMEOUT`"]
+    #[deprecated = "moved to `piccolo_cli`"]
     #[doc(hidden)]
-    pub const PATIENCE: std::time::Duration = crate::cli::http::TIMEOUT;
-}
+    pub use piccolo_cli::{
+        CliError, Output, error, import, leave, locate, members, moves, nodes, recover, remove,
+        ring, status, top,
+    };
 
-pub(crate) mod cli_terminal {
-    #[deprecated = "renamed to `supports_ansi`"]
+    #[deprecated = "moved to `piccolo_cli::http`"]
     #[doc(hidden)]
-    pub fn is_capable() -> bool {
-        crate::cli::terminal::supports_ansi()
+    pub mod http {
+        pub use piccolo_cli::http::*;
+
+        #[deprecated = "renamed to `TIMEOUT`"]
+        #[doc(hidden)]
+        pub const PATIENCE: std::time::Duration = TIMEOUT;
     }
 
-    #[deprecated = "renamed to `is_colored`"]
+    #[deprecated = "moved to `piccolo_cli::terminal`"]
     #[doc(hidden)]
-    pub fn is_coloured() -> bool {
-        crate::cli::terminal::is_colored()
-    }
-}
+    pub mod terminal {
+        pub use piccolo_cli::terminal::*;
 
-impl MemberState {
-    #[deprecated = "renamed to `as_str`"]
-    #[doc(hidden)]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
+        #[deprecated = "renamed to `supports_ansi`"]
+        #[doc(hidden)]
+        pub fn is_capable() -> bool {
+            supports_ansi()
+        }
 
-    #[deprecated = "renamed to `is_dead_or_gone`"]
-    #[doc(hidden)]
-    pub fn is_over(self) -> bool {
-        self.is_dead_or_gone()
-    }
-}
-
-impl Status {
-    #[deprecated = "renamed to `has_live_peer`"]
-    #[doc(hidden)]
-    pub fn has_company(&self) -> bool {
-        self.has_live_peer()
+        #[deprecated = "renamed to `is_colored`"]
+        #[doc(hidden)]
+        pub fn is_coloured() -> bool {
+            is_colored()
+        }
     }
 }
 

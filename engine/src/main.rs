@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
-use piccolo_engine::cli::{self, Cli, CliError, Command, dev, terminal};
+use piccolo_cli::{CliError, terminal};
+use piccolo_engine::cli::{self, Cli, Command, dev};
 use piccolo_engine::config::{Config, ServeFlags};
 use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
 use piccolo_program::{logger, variables};
@@ -40,21 +41,23 @@ fn main() -> ExitCode {
         Command::Serve(flags) => return serve(*flags, &mut out),
         Command::Dev(flags) => return dev(flags, &mut out),
         Command::Status(flags) => {
-            match cli::status::run(&flags, terminal::is_colored(), &mut out) {
+            match piccolo_cli::status::run(&flags, terminal::is_colored(), &mut out) {
                 Ok(code) => return ExitCode::from(code),
                 Err(error) => Err(error),
             }
         }
-        Command::Top(flags) => cli::top::run(&flags, terminal::supports_ansi(), &mut out),
+        Command::Top(flags) => piccolo_cli::top::run(&flags, terminal::supports_ansi(), &mut out),
         Command::Backup(flags) => cli::backup::run(&flags, &mut out),
-        Command::Moves(flags) => cli::moves::run(&flags, &mut out),
-        Command::Recover(flags) => cli::recover::run(&flags, &mut out),
-        Command::Members(flags) => cli::members::run(&flags, &mut out),
-        Command::Ring(flags) => cli::ring::run(&flags, &mut out),
-        Command::Locate(flags) => cli::locate::run(flags, &mut out),
-        Command::Import(flags) => cli::import::run(&flags, &mut out).map_err(CliError::Import),
-        Command::Leave(flags) => cli::leave::run(&flags, &mut out),
-        Command::Remove(flags) => cli::remove::run(&flags, &mut out),
+        Command::Moves(flags) => piccolo_cli::moves::run(&flags, &mut out),
+        Command::Recover(flags) => piccolo_cli::recover::run(&flags, &mut out),
+        Command::Members(flags) => piccolo_cli::members::run(&flags, &mut out),
+        Command::Ring(flags) => piccolo_cli::ring::run(&flags, &mut out),
+        Command::Locate(flags) => piccolo_cli::locate::run(flags, &mut out),
+        Command::Import(flags) => {
+            piccolo_cli::import::run(&flags, &mut out).map_err(CliError::Import)
+        }
+        Command::Leave(flags) => piccolo_cli::leave::run(&flags, &mut out),
+        Command::Remove(flags) => piccolo_cli::remove::run(&flags, &mut out),
         Command::Manual(manual) => return manual.run(Cli::command()),
     })
 }

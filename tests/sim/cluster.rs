@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_admin_api::Status;
+use piccolo_admin_api::status::ReactorCounts;
 use piccolo_core::node::{Node, NodeConfig, Observed, Persistence, Progress};
 use piccolo_core::shard::{ConnectionId, Control, MeshBatch, Shard, ShardConfig, SharedCounters};
-use piccolo_engine::admin::Status;
-use piccolo_engine::admin::status::ReactorCounts;
 use piccolo_engine::io::status::{self, RouteTable};
 use piccolo_gossip::{Config, Gossip, Keys, Me, Start};
 use piccolo_schema::features;

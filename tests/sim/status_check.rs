@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_engine::admin::health::ClusterReply;
-use piccolo_engine::admin::verdict::{Grade, Verdict};
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::verdict::{Grade, Verdict};
 use piccolo_schema::ids::{Era, Slot, Version};
 use piccolo_schema::time::Moment;
 

@@ -37,8 +37,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("store", "schema ring"),
     ("wal", "schema ring gossip store"),
     ("command", "schema ring text resp script store"),
-    ("core", "schema ring gossip text resp store wal command"),
-    ("engine", "schema program http ring gossip text resp rdb script store wal command core"),
+    ("admin-api", "schema gossip text"),
+    ("core", "schema ring gossip text resp store wal command admin-api"),
+    ("cli", "schema program text resp rdb wal admin-api"),
+    (
+        "engine",
+        "schema program http ring gossip text resp rdb script store wal command core \
+         admin-api cli",
+    ),
     ("cerializer", "schema program http client resp"),
     ("loadgen", "schema program client resp"),
 ];
@@ -80,6 +86,7 @@ const PURE: &[&str] = &[
     "engine/store",
     "engine/wal",
     "engine/command",
+    "engine/admin-api",
     "engine/core",
 ];
 
@@ -279,7 +286,8 @@ fn pure_code_does_no_io() {
     let pure: Vec<TrackedFile> = product_files()
         .into_iter()
         .filter(|file| PURE.iter().any(|folder| file.path.starts_with(&format!("{folder}/src/"))))
-        .filter(|file| !file.is_test())
+        // `Token::read` is released API, and has to be in the crate of its type.
+        .filter(|file| !file.is_test() && file.path != "engine/admin-api/src/token.rs")
         .collect();
     assert!(pure.len() > 10, "the list PURE no longer matches the tree");
     report(&pure, |_, text| {

@@ -38,7 +38,6 @@ use view::majority::Majority;
 use view::ring::RingMembers;
 use wal_replay::Replays;
 
-pub use departure::Departure;
 pub use progress::{MigrationTotals, PendingMigrations, Progress};
 pub use roster::Persistence;
 pub use status::Observed;

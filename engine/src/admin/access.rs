@@ -8,11 +8,11 @@ use hyper::header::{
     USER_AGENT, WWW_AUTHENTICATE,
 };
 use hyper::{Request, StatusCode};
+use piccolo_admin_api::Token;
+use piccolo_admin_api::status::MemberStatus;
 use piccolo_http::host;
 
 use super::reply::{Reply, problem};
-use super::status::MemberStatus;
-use super::token::Token;
 
 /// Paths that are served under any `Host`. They expose only counts, for health checks and for
 /// Prometheus behind a proxy that forwards the original host name.
@@ -137,8 +137,8 @@ fn is_this_machine(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use hyper::Version;
+    use piccolo_admin_api::status::MemberState;
 
-    use super::super::status::MemberState;
     use super::*;
 
     const ELSEWHERE: &str = "192.0.2.1";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::status::MemberStatus;
+use piccolo_admin_api::status::MemberStatus;
 
 /// One entry of the list that Prometheus reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 
-use super::status::{MemberStatus, Status};
-use super::verdict::describe_disk;
+use piccolo_admin_api::status::{MemberStatus, Status};
+use piccolo_admin_api::verdict::describe_disk;
 
 /// Maximum events kept; the server log has the older ones.
 const EVENTS_MAX: usize = 256;
@@ -76,8 +76,9 @@ fn pause_text(status: &Status) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use piccolo_admin_api::status::MemberState;
+
     use super::*;
-    use crate::admin::status::MemberState;
     use crate::admin::tests::status;
 
     #[test]

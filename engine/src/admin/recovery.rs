@@ -1,72 +1,17 @@
-//! Recovery after a quorum loss: previews what removing the dead members would lose, and starts it.
+//! Starts a recovery after a quorum loss.
 
 use hyper::StatusCode;
+use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_http::{percent, query};
-use piccolo_schema::ids::Slot;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::health::ClusterReply;
 use super::reply::{Reply, busy, json, problem};
 use super::requests::{AdminRequest, Requests};
-use super::status::{MemberState, NodeHealth, Status};
 
-/// The reply of `GET /v1/cluster/recovery`: the effect of removing all dead members.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecoveryReply {
-    /// Name of the node that replies.
-    pub seen_by: String,
-    /// Names of the members that are dead.
-    pub dead: Vec<String>,
-    /// Names of the suspect members, which will soon be known to be alive or dead.
-    pub suspect: Vec<String>,
-    /// Names of the members that replay their WAL, and of this node if it is in no cluster yet. The
-    /// counts leave out their replicas.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub starting: Vec<String>,
-    /// Slots that are served now.
-    pub slots_served: u32,
-    /// Slots that have lost their quorum, and would continue from a live node's replica.
-    pub slots_without_majority: u32,
-    /// Slots without a replica on any live node: they would be recreated empty.
-    pub slots_without_copy: u32,
-    /// The nodes that would take over slots, with their slot and key counts.
-    pub nodes: Vec<NodeHealth>,
-}
-
-impl RecoveryReply {
-    /// Whether some slots stay unavailable as long as the cluster waits for the dead members.
-    pub fn is_needed(&self) -> bool {
-        !self.dead.is_empty() && self.slots_without_majority + self.slots_without_copy > 0
-    }
-
-    /// Computes the preview from one node's status.
-    pub fn of(status: &Status) -> Self {
-        let cluster = ClusterReply::of(status);
-        let (served, without_quorum) = (cluster.slots_led(), cluster.slots_without_majority);
-        // Nodes report at different times, so a migrating slot may briefly be in no report.
-        let leaderless = cluster.slots_without_leader + cluster.slots_led_by_the_dead;
-        let rest = u32::from(Slot::COUNT).saturating_sub(served + without_quorum);
-        let starting = if status.cluster.is_none() {
-            vec![status.name.clone()]
-        } else {
-            cluster.nodes.iter().filter(|node| node.loading).map(|node| node.name.clone()).collect()
-        };
-        Self {
-            starting,
-            seen_by: cluster.seen_by,
-            dead: MemberState::Dead.names(&status.members),
-            suspect: MemberState::Suspect.names(&status.members),
-            slots_served: served,
-            slots_without_majority: without_quorum,
-            slots_without_copy: rest.min(leaderless),
-            nodes: cluster.nodes.into_iter().filter(|n| n.slots_without_majority > 0).collect(),
-        }
-    }
-}
+pub use crate::deprecated::admin_recovery::*;
 
 /// Removes the members that `query` names, all at once. The names make sure that only members that
-/// the operator saw in a [`RecoveryReply`] are removed, and none that died since.
+/// the operator saw in a `RecoveryReply` are removed, and none that died since.
 pub(super) fn recover(query: Option<&str>, status: &Status, requests: &Requests) -> Reply {
     let given: Vec<&str> = query::values(query, "dead").collect();
     if given.is_empty() {

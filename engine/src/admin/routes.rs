@@ -2,47 +2,25 @@
 
 use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
+use piccolo_admin_api::health::{ClusterReply, MovesReply};
+use piccolo_admin_api::recovery::RecoveryReply;
+use piccolo_admin_api::status::{MemberState, Status};
+use piccolo_admin_api::verdict::Verdict;
+use piccolo_admin_api::{FORCE, WATCH_LEAVE, ring};
 use piccolo_http::{percent, query};
 use piccolo_schema::key_slot::slot_of;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::health::{ClusterReply, MovesReply};
 use super::metrics::Metrics;
-use super::recovery::RecoveryReply;
 use super::reply::{Reply, busy, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
-use super::status::{MemberState, RangeStatus, Status};
-use super::verdict::Verdict;
 use super::view::View;
 use super::{access, discovery, page, recovery};
 
+pub use crate::deprecated::admin_routes::*;
+
 /// Maximum size of a request body. No route takes one; a body up to this size is ignored.
 pub const BODY_BYTES_MAX: u64 = 1 << 10;
-
-/// The reply of `GET /v1/cluster/ring`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RingReply {
-    /// Equal for nodes that agree on the ring.
-    pub digest: String,
-    /// The target placement: which nodes should own which slots.
-    pub ranges: Vec<RangeStatus>,
-}
-
-/// The reply of `GET /v1/cluster/ring/locate`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LocateReply {
-    /// The key; invalid UTF-8 is shown as U+FFFD.
-    pub key: String,
-    /// Its slot.
-    pub slot: u16,
-    /// Name of the node that should lead the slot.
-    pub desired: Option<String>,
-    /// Name of the node that leads it now.
-    pub leader: Option<String>,
-    /// Address of the leader for Redis clients.
-    pub client: Option<String>,
-}
 
 /// Handles one request that has passed access control.
 pub fn answer(
@@ -117,7 +95,7 @@ fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) 
         "/v1/cluster/prometheus-sd" => json(ok, &discovery::target_groups(&status.members)),
         "/v1/cluster/ring" => {
             let (digest, ranges) = (status.ring_digest.clone(), status.ring.clone());
-            json(ok, &RingReply { digest, ranges })
+            json(ok, &ring::RingReply { digest, ranges })
         }
         "/v1/cluster/ring/locate" => locate(query, status),
         "/v1/cluster/slots" => json(ok, &status.slots),
@@ -164,7 +142,7 @@ fn locate(query: Option<&str>, status: &Status) -> Reply {
     let leading = status.slots.iter().find(|range| (range.first..=range.last).contains(&slot));
     let leader = leading.and_then(|range| range.leader.clone());
     let member = status.members.iter().find(|member| Some(&member.name) == leader.as_ref());
-    let reply = LocateReply {
+    let reply = ring::LocateReply {
         key: String::from_utf8_lossy(&key).into_owned(),
         slot,
         desired: desired.and_then(|range| range.owners.first().cloned()),
@@ -206,12 +184,6 @@ const NO_CLUSTER: &str = "this node is in no cluster yet, and holds no data: to 
 const NO_LIVE_PEER: &str = "no other live member can take over the keys: retry once one is alive \
                             (see `piccolo members`); to stop this node anyway, send SIGTERM, \
                             which loses its keys unless it has a --data-dir";
-
-/// Query of `GET /v1/node` that delays the exit of a leaving node until the outcome is read.
-pub(crate) const WATCH_LEAVE: &str = "watch=leave";
-
-/// Query that removes a member even if this node sees no majority, or slots wait for the member.
-pub(crate) const FORCE: &str = "force=true";
 
 const NO_MAJORITY: &str = "may only be partitioned from this node, which sees no majority of the \
                            members: retry on a node that does, or, if the member is permanently \

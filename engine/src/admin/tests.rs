@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use piccolo_core::shard::SharedCounters;
-use serde_json::Value;
-
-use super::status::{
+use piccolo_admin_api::status::{
     MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ReactorCounts, ShardStatus,
     SlotRangeStatus,
 };
+use piccolo_cli::http::{self, HttpResponse};
+use piccolo_core::shard::SharedCounters;
+use serde_json::Value;
+
 use super::*;
-use crate::cli::http::{self, HttpResponse};
 
 /// Far longer than a reply takes; a test that waits this long has failed.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use piccolo_admin_api::status::Status;
+
 use super::events::{Event, Events};
-use super::status::Status;
 
 /// The latest status of the node, shared between the reactor and the admin server.
 ///

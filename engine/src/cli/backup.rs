@@ -4,13 +4,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use piccolo_cli::CliError;
+use piccolo_cli::units::bytes;
 use piccolo_program::open_files;
 use piccolo_program::text::escaped;
 use piccolo_wal::DiskError;
 use piccolo_wal::backup::Backup;
 
-use super::error::CliError;
-use super::units::bytes;
 use crate::io::FsDirectory;
 
 /// Maximum number of open segments: 8 TiB of WAL.

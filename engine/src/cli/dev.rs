@@ -7,7 +7,7 @@ mod cargo;
 mod child;
 mod events;
 mod group;
-pub(super) mod input;
+mod input;
 mod node;
 mod plan;
 mod ports;
@@ -23,6 +23,8 @@ use std::time::Duration;
 
 use clap::Args;
 use log::LevelFilter;
+use piccolo_cli::CliError;
+use piccolo_cli::deadline::Deadline;
 use piccolo_program::value::level;
 use piccolo_text::plural::names_phrase;
 
@@ -33,8 +35,6 @@ use self::node::{Node, State};
 use self::plan::{Plan, Planner};
 use self::startup::Interruption;
 use self::supervisor::Supervisor;
-use super::deadline::Deadline;
-use super::error::CliError;
 use crate::config::Pin;
 
 /// Maximum number of nodes: more would show nothing new, and each takes four ports.

@@ -1,28 +1,38 @@
+//! The commands of `piccolo_cli` against a real admin server.
+
+mod leave;
+mod recover;
+mod status;
+mod top;
+
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use piccolo_core::shard::SharedCounters;
-
-use super::http::{self, percent_encoded};
-use super::*;
-use crate::admin::status::{
+use piccolo_admin_api::status::{
     MemberState, MemberStatus, NodeHealth, RangeStatus, ShardStatus, SlotRangeStatus,
 };
+use piccolo_cli::http::{self, percent_encoded};
+use piccolo_cli::leave::LeaveFlags;
+use piccolo_cli::nodes::Nodes;
+use piccolo_cli::{CliError, Output, QueryFlags, locate, members, remove, ring};
+use piccolo_core::shard::SharedCounters;
+
+use super::Cli;
 use crate::admin::{AdminHandle, AdminRequest, Metrics, Requests, Status, View, start};
+use clap::CommandFactory;
 
 const SHORT: Duration = Duration::from_millis(50);
 
 /// Only guards against a hang.
 const HANG_GUARD: Duration = Duration::from_mins(1);
 
-pub(super) fn query_flags(admin: &str, output: Output) -> QueryFlags {
-    QueryFlags { admin: nodes::Nodes::at(admin), output }
+fn query_flags(admin: &str, output: Output) -> QueryFlags {
+    QueryFlags { admin: Nodes::at(admin), output }
 }
 
-pub(super) fn status() -> Status {
+fn status() -> Status {
     let member = |name: &str, client: &str| MemberStatus {
         name: name.into(),
         id: format!("id of {name}"),
@@ -51,7 +61,7 @@ pub(super) fn status() -> Status {
 }
 
 /// Anna and Ben lead half of the slots each, and all is well.
-pub(super) fn healthy() -> Status {
+fn healthy() -> Status {
     let node = |name: &str| NodeHealth {
         name: name.into(),
         ready: true,
@@ -64,13 +74,13 @@ pub(super) fn healthy() -> Status {
 }
 
 /// A node's admin listener that shows `status` and does nothing else.
-pub(super) fn node(status: Status) -> (String, AdminHandle, Arc<Requests>) {
+fn node(status: Status) -> (String, AdminHandle, Arc<Requests>) {
     let (address, handle, requests, _) = changing_node(status);
     (address, handle, requests)
 }
 
 /// An admin listener that shows `status`, and the view through which a test can change it.
-pub(super) fn changing_node(status: Status) -> (String, AdminHandle, Arc<Requests>, Arc<View>) {
+fn changing_node(status: Status) -> (String, AdminHandle, Arc<Requests>, Arc<View>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let requests = Arc::new(Requests::new(|| {}));
@@ -80,25 +90,12 @@ pub(super) fn changing_node(status: Status) -> (String, AdminHandle, Arc<Request
     (address, handle, requests, view)
 }
 
-/// A server that replies to the first connection with `bytes`, and closes it.
-fn fake_server(bytes: Vec<u8>) -> (String, JoinHandle<()>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let answer = move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        assert_ne!(stream.read(&mut [0; 4096]).unwrap(), 0);
-        // The client may close before it has read everything.
-        stream.write_all(&bytes).unwrap_or_default();
-    };
-    (address, std::thread::spawn(answer))
-}
-
 /// An address on which nothing listens.
 fn closed_address() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
-pub(super) fn shown(run: impl FnOnce(&mut dyn Write) -> Result<(), CliError>) -> String {
+fn shown(run: impl FnOnce(&mut dyn Write) -> Result<(), CliError>) -> String {
     let mut out = Vec::new();
     run(&mut out).unwrap();
     String::from_utf8(out).unwrap()
@@ -123,14 +120,13 @@ fn an_unreachable_node_is_reported_with_advice() {
 #[test]
 fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
     let (address, _handle, requests) = node(status());
-    let after_closed_address = |second: &str| {
-        let mut flags = query_flags(&closed_address(), Output::Table);
-        flags.admin.addresses.push(second.into());
-        flags
+    let after_closed_address = |second: &str| QueryFlags {
+        admin: Nodes::any_of(&[&closed_address(), second]),
+        output: Output::Table,
     };
     assert!(shown(|out| members::run(&after_closed_address(&address), out)).contains("anna"));
-    let flags = leave::LeaveFlags { ask: after_closed_address(&address), wait: 0, yes: false };
-    assert_eq!(leave::run(&flags, &mut Vec::new()).unwrap_err().exit_code(), 2);
+    let flags = LeaveFlags { ask: after_closed_address(&address), wait: 0, yes: false };
+    assert_eq!(piccolo_cli::leave::run(&flags, &mut Vec::new()).unwrap_err().exit_code(), 2);
     http::post(&flags.ask.admin, "/v1/cluster/moves/pause", http::TIMEOUT).unwrap();
     assert_eq!([requests.pop(), requests.pop()], [Some(AdminRequest::PauseMoves(true)), None]);
     let error =
@@ -142,8 +138,7 @@ fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
 fn a_silent_node_is_not_waited_for_while_another_answers() {
     let (address, _handle, _requests) = node(status());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut nodes = nodes::Nodes::at(&silent.local_addr().unwrap().to_string());
-    nodes.addresses.push(address);
+    let nodes = Nodes::any_of(&[&silent.local_addr().unwrap().to_string(), &address]);
     let silent = std::thread::spawn(move || {
         let (mut stream, _) = silent.accept().unwrap();
         // A second attempt is refused and cannot wait out the hour.
@@ -156,44 +151,9 @@ fn a_silent_node_is_not_waited_for_while_another_answers() {
 }
 
 #[test]
-fn a_silent_node_times_out() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let error = http::exchange("GET", &address, "/", SHORT).unwrap_err();
-    assert!(error.to_string().contains("timed out"), "{error}");
-}
-
-#[test]
-fn another_server_is_not_taken_for_a_node() {
-    for answer in [
-        "",
-        "-ERR unknown command\r\n",
-        "HTTP/1.1 200 OK\r\n\r\nno length",
-        "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nshort",
-        "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nhtml",
-        "HTTP/1.1 404 Not Found\r\ncontent-length: 4\r\n\r\nhtml",
-    ] {
-        let (address, thread) = fake_server(answer.into());
-        let error =
-            members::run(&query_flags(&address, Output::Table), &mut Vec::new()).unwrap_err();
-        assert!(matches!(error, CliError::NotANode { .. }), "{answer:?}: {error}");
-        thread.join().unwrap();
-    }
-}
-
-#[test]
-fn an_answer_without_end_is_cut_off() {
-    let (address, thread) = fake_server(vec![b'x'; 17 << 20]);
-    let error = http::exchange("GET", &address, "/", HANG_GUARD).unwrap_err();
-    assert!(error.to_string().contains("more than 16777216 bytes"), "{error}");
-    thread.join().unwrap();
-}
-
-#[test]
 fn a_refusal_shows_the_message_of_the_node() {
     let (address, _handle, _requests) = node(status());
-    let error =
-        http::get::<Status>(&nodes::Nodes::at(&address), "/nowhere", http::TIMEOUT).unwrap_err();
+    let error = http::get::<Status>(&Nodes::at(&address), "/nowhere", http::TIMEOUT).unwrap_err();
     assert_eq!(
         error.to_string(),
         format!("{address} refused with status 404: no such path: /nowhere")
@@ -311,10 +271,9 @@ fn leaving_is_watched_until_the_node_has_gone() {
             }
             handle.stop();
         });
-        let flags =
-            leave::LeaveFlags { ask: query_flags(&address, Output::Table), wait: 60, yes: false };
+        let flags = LeaveFlags { ask: query_flags(&address, Output::Table), wait: 60, yes: false };
         let mut out = Vec::new();
-        let result = leave::run(&flags, &mut out).map_err(|error| error.to_string());
+        let result = piccolo_cli::leave::run(&flags, &mut out).map_err(|error| error.to_string());
         let text = String::from_utf8(out).unwrap();
         assert_eq!(text.ends_with("anna has left\n"), result.is_ok(), "{text}");
         assert_eq!(result, expected);
@@ -325,8 +284,8 @@ fn leaving_is_watched_until_the_node_has_gone() {
 #[test]
 fn leaving_that_takes_longer_says_how_far_it_is() {
     let (address, _handle, _requests) = node(status());
-    let flags = leave::LeaveFlags { ask: query_flags(&address, Output::Json), wait: 0, yes: false };
-    let error = leave::run(&flags, &mut Vec::new()).unwrap_err();
+    let flags = LeaveFlags { ask: query_flags(&address, Output::Json), wait: 0, yes: false };
+    let error = piccolo_cli::leave::run(&flags, &mut Vec::new()).unwrap_err();
     assert_eq!(
         error.to_string(),
         "anna still has 3 slots to hand over after 0 seconds; it continues to leave (see `piccolo \

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
+use piccolo_admin_api::status::ReactorCounts;
 use piccolo_core::node::{Node, NodeAction, NodeConfig, Observed, Persistence, Progress, Stop};
 use piccolo_core::shard::{Control, SharedCounters};
 use piccolo_core::stats::load::LoadMeter;
@@ -31,7 +32,6 @@ use super::resolver::Resolver;
 use super::signals::Signals;
 use super::status::{self, RouteTable};
 use super::wal_thread::WalThread;
-use crate::admin::status::ReactorCounts;
 use crate::admin::{Requests, View};
 use crate::config::Config;
 

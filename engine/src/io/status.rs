@@ -5,6 +5,11 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use piccolo_admin_api::status::WholeDatabase;
+use piccolo_admin_api::status::{
+    BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MemberStatus, MovesHealth,
+    NodeHealth, RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
+};
 use piccolo_core::node::{MigrationTotals, Node, PendingMigrations, Progress};
 use piccolo_core::shard::{Gauge, SharedCounters};
 use piccolo_gossip::{Member, Report, State};
@@ -15,11 +20,6 @@ use piccolo_schema::time::Moment;
 
 use super::wal_thread::WalThread;
 use crate::admin::Status;
-use crate::admin::status::WholeDatabase;
-use crate::admin::status::{
-    BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MemberStatus, MovesHealth,
-    NodeHealth, RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
-};
 
 /// The leader of every slot, as reported by the shards.
 #[derive(Debug)]

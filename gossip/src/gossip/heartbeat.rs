@@ -88,6 +88,8 @@ const fn id_prefix(id: u128) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use piccolo_schema::time::Moment;
+
     use super::*;
     use crate::action::Action;
     use crate::gossip::merge::Source;
@@ -96,7 +98,6 @@ mod tests {
     use crate::member::tests::member;
     use crate::protocol::report::tests::full_report;
     use crate::table::Table;
-    use piccolo_schema::time::Moment;
 
     const US: NodeId = NodeId(0xa << 120 | 1);
     const OTHER: NodeId = NodeId(0xb << 120 | 1);

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use piccolo_admin_api::status::Departure;
 use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
 use piccolo_text::plural::{count_phrase, join_names};
-use serde::{Deserialize, Serialize};
 
 use super::{Node, NodeAction, Observed, Persistence, Stop, advice};
 
@@ -21,21 +21,6 @@ const LINGER_MIN: Duration = Duration::from_millis(500);
 
 /// Why a leave makes no progress.
 const NO_OTHER_MEMBER: &str = "no other member is alive to take the slots: start one";
-
-/// The progress of a leave or a shutdown.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Departure {
-    /// Slots that the node still holds, or that no other disk is known to have.
-    pub slots_left: u32,
-    /// Slots of which the node holds the only replica.
-    pub slots_without_other_replica: u32,
-    /// Whether the node remains a member, so that the cluster expects it to restart.
-    pub stays_member: bool,
-    /// Whether the other fields are final: the process is about to exit.
-    pub finished: bool,
-    /// What an operator has to fix before the slots can move.
-    pub blocked_because: Option<String>,
-}
 
 impl Node {
     /// Starts handing this node's slots over, and stops when that is done. `returns` means that it

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use piccolo_admin_api::health::MovesReply;
+use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_command as command;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
@@ -11,8 +13,6 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
 use super::families::Families;
-use crate::admin::health::MovesReply;
-use crate::admin::status::{MemberState, Status};
 use crate::admin::view::View;
 
 /// Microseconds per second.

@@ -3,15 +3,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
+use piccolo_admin_api::status::{
+    MemberState, MemberStatus, NodeHealth, ReactorCounts, Status, WholeDatabase,
+};
 use piccolo_core::shard::{Control, ListenerKind, Shard, ShardConfig};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::kv::{self, GetKind, Hello, Op, PREFACE, PROTOCOL, Request};
 use piccolo_schema::time::{Moment, Now};
 
 use super::*;
-use crate::admin::status::{
-    MemberState, MemberStatus, NodeHealth, ReactorCounts, Status, WholeDatabase,
-};
 
 /// A shard that leads every slot, and the counters that it publishes.
 struct TestShard {

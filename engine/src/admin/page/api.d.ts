@@ -1,5 +1,5 @@
 // The JSON of the admin API, as far as the page reads it. Each type is named after the Rust type
-// that is serialized: see health.rs, status.rs, verdict.rs, events.rs, routes.rs, measures/slow.rs.
+// that is serialized: see engine/admin-api, admin/events.rs and engine/core/src/stats/slowlog.rs.
 
 /** The reply at each path under `/v1/`. */
 interface AdminApi {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::SyncSender;
 
+use piccolo_cli::CliError;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::events::Event;
 use super::group::Group;
 use super::plan::Plan;
-use crate::cli::error::CliError;
 
 /// Maximum length of a line of a child's output; longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 << 10;

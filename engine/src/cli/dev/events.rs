@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use crate::cli::error::CliError;
+use piccolo_cli::CliError;
 
 /// Capacity of the event queue; senders block when it is full.
 const EVENTS_MAX: usize = 64;

@@ -4,10 +4,12 @@ use std::io::{BufRead, BufReader, IsTerminal, Read};
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use piccolo_cli::CliError;
+use piccolo_cli::deadline::pause;
+use piccolo_cli::terminal::may_read_terminal;
+
 use super::events::Event;
 use super::plan::CERIALIZER;
-use crate::cli::deadline::pause;
-use crate::cli::error::CliError;
 
 /// Maximum length of an input line; longer lines are split.
 const LINE_BYTES_MAX: u64 = 4096;
@@ -111,14 +113,6 @@ impl Read for Terminal {
     }
 }
 
-/// Whether the process with this `/proc/PID/stat` is in the foreground, or has no controlling
-/// terminal (source: `pgrp` and `tpgid` in proc_pid_stat(5)).
-pub(in crate::cli) fn may_read_terminal(stat: &str) -> bool {
-    let after_name = stat.rsplit(')').next().unwrap_or_default();
-    let fields: Vec<&str> = after_name.split_whitespace().collect();
-    matches!(fields[..], [_, _, group, _, _, foreground, ..] if [group, "-1"].contains(&foreground))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,11 +135,5 @@ mod tests {
         for line in ["kill", "kill 0", "kill -9 2", "kill 1 2", "stop all", "add 2", "GET k"] {
             assert!(Command::parse(line).is_err(), "{line}");
         }
-    }
-
-    #[test]
-    fn a_background_job_does_not_read_the_terminal() {
-        let stat = |foreground| format!("70 (pic) colo) S 60 70 60 34816 {foreground} 4194304");
-        assert_eq!([70, -1, 60].map(|group| may_read_terminal(&stat(group))), [true, true, false]);
     }
 }

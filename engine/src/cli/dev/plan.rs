@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use piccolo_cli::CliError;
 use piccolo_text::shell::quoted;
 
 use super::ports::{Ports, local};
 use super::{DevFlags, node};
-use crate::cli::error::CliError;
 
 /// The program that serves REST.
 pub(super) const CERIALIZER: &str = "cerializer";

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-use crate::cli::error::CliError;
+use piccolo_cli::CliError;
 
 /// The distance between the first ports of two nodes: room for more listeners, and easy to read.
 const STEP: u16 = 10;

@@ -3,14 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::status::{MemberStatus, Status};
+use piccolo_cli::CliError;
+use piccolo_cli::http;
+use piccolo_cli::nodes::Nodes;
 use piccolo_schema::ids::Slot;
 use serde::de::DeserializeOwned;
-
-use crate::admin::health::ClusterReply;
-use crate::admin::status::{MemberStatus, Status};
-use crate::cli::error::CliError;
-use crate::cli::http;
-use crate::cli::nodes::Nodes;
 
 /// Short, since Ctrl-C is not handled meanwhile. Every query is retried.
 const TIMEOUT: Duration = Duration::from_secs(2);

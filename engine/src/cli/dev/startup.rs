@@ -5,6 +5,8 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use piccolo_cli::CliError;
+use piccolo_cli::deadline::Deadline;
 use piccolo_text::plural::count_phrase;
 
 use super::cargo::Build;
@@ -14,8 +16,6 @@ use super::node::{self, Node, State};
 use super::plan::CERIALIZER;
 use super::ports::{Ports, check_free};
 use super::{Cluster, NODES_MAX, probe, text};
-use crate::cli::deadline::Deadline;
-use crate::cli::error::CliError;
 
 /// How long a process may stay not ready for the same reason.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);

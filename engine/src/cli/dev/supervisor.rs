@@ -6,6 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use piccolo_admin_api::status::{MemberState, MemberStatus};
+use piccolo_cli::CliError;
+use piccolo_cli::deadline::Deadline;
 use piccolo_schema::ids::Slot;
 use piccolo_text::plural::join_names;
 
@@ -16,9 +19,6 @@ use super::node::{self, Node, State};
 use super::plan::CERIALIZER;
 use super::ports::{Ports, check_free};
 use super::{Cluster, NODES_MAX, probe, text};
-use crate::admin::status::{MemberState, MemberStatus};
-use crate::cli::deadline::Deadline;
-use crate::cli::error::CliError;
 
 /// How often the nodes are polled during a failover or a join.
 const POLL_BUSY: Duration = Duration::from_millis(100);

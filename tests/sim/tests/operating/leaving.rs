@@ -1,6 +1,6 @@
 //! `piccolo leave` waits for as long as migrating the data takes.
 
-use piccolo_core::node::Departure;
+use piccolo_admin_api::status::Departure;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 

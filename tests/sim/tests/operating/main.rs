@@ -10,8 +10,8 @@ mod status;
 use std::ops::Range;
 use std::time::Duration;
 
+use piccolo_admin_api::verdict::Grade;
 use piccolo_core::node::Persistence;
-use piccolo_engine::admin::verdict::Grade;
 use piccolo_schema::ids::Slot;
 use piccolo_sim::status_check::StatusCheck;
 use piccolo_sim::world::{World, start_all};

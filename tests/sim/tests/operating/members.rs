@@ -1,6 +1,6 @@
 //! What `status`, `/readyz` and `remove` report while nodes join.
 
-use piccolo_engine::admin::recovery::RecoveryReply;
+use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 

@@ -1,6 +1,6 @@
 //! `status` and `/readyz` report the true state of the cluster.
 
-use piccolo_engine::admin::recovery::RecoveryReply;
+use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 

@@ -1,0 +1,152 @@
+//! The health of the whole cluster, aggregated from each node's report.
+
+use std::collections::BTreeMap;
+
+use piccolo_schema::ids::Slot;
+use serde::{Deserialize, Serialize};
+
+use crate::status::{
+    BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
+};
+
+/// The reply of `GET /v1/cluster/moves`: the progress of rebalancing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovesReply {
+    /// Whether an operator has paused all migrations that can wait.
+    pub paused: bool,
+    /// The sum over all nodes.
+    #[serde(flatten)]
+    pub total: MovesHealth,
+    /// Per node that has slots to migrate, or has migrated some.
+    pub nodes: BTreeMap<String, MovesHealth>,
+}
+
+/// The reply of `GET /v1/cluster`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterReply {
+    /// The cluster's id in hexadecimal, once there is one.
+    pub cluster: Option<String>,
+    /// Name of the node that replies.
+    pub seen_by: String,
+    /// Whether that node is ready.
+    pub ready: bool,
+    /// If it is not: what it waits for.
+    pub not_ready_because: Option<String>,
+    /// The peer address of a node in its `--join` that is in another cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign_seed: Option<String>,
+    /// The progress of bootstrap, if that node is a bootstrap node (`--expect`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding: Option<BootstrapStatus>,
+    /// How many members there are in each state.
+    pub members: BTreeMap<String, u32>,
+    /// Equal for nodes that agree on the ring.
+    pub ring_digest: String,
+    /// The configured number of replicas per slot.
+    pub copies: u32,
+    /// Slots with no known leader.
+    pub slots_without_leader: u32,
+    /// Slots whose leader is dead or gone.
+    pub slots_led_by_the_dead: u32,
+    /// Slots whose leader this node cannot reach, and that have no known new leader.
+    #[serde(default)]
+    pub slots_out_of_reach: u32,
+    /// Slots that are served, but have fewer live replicas than configured.
+    pub slots_short_of_copies: u32,
+    /// Slots that have replicas, but no quorum.
+    pub slots_without_majority: u32,
+    /// The progress of rebalancing.
+    pub moves: MovesReply,
+    /// The health of each node that responds.
+    pub nodes: Vec<NodeHealth>,
+    /// Names of the live members that this node does not reach at present.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
+    /// Links between running members that have been down for some seconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links_down: Vec<LinkDown>,
+    /// The data directory of the node that replies, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskStatus>,
+}
+
+impl ClusterReply {
+    /// Summarizes one node's view of its cluster.
+    pub fn of(status: &Status) -> Self {
+        let count = |state| status.members.iter().filter(|member| member.state == state).count();
+        // The slots of an unresponsive node may have failed over by now.
+        let silent =
+            [MemberState::Suspect.names(&status.members), status.unreachable.clone()].concat();
+        let dead = MemberState::Dead.names(&status.members);
+        let answers =
+            |node: &&NodeHealth| !silent.contains(&node.name) && !dead.contains(&node.name);
+        let nodes: Vec<NodeHealth> = status.nodes.iter().filter(answers).cloned().collect();
+        let is_out_of_reach =
+            |leader: Option<&String>| leader.is_some_and(|it| silent.contains(it));
+        let not_led = u32::from(Slot::COUNT) - sum_slots(&nodes, |node| node.slots_led);
+        // A node whose links are down has no quorum in slots that the others serve.
+        let is_partitioned = !status.links_down.is_empty();
+        let without_quorum = sum_slots(&nodes, |node| node.slots_without_majority);
+        Self {
+            cluster: status.cluster.clone(),
+            seen_by: status.name.clone(),
+            ready: status.ready,
+            not_ready_because: status.not_ready_because.clone(),
+            foreign_seed: status.foreign_seed.clone(),
+            founding: status.founding.clone(),
+            members: MemberState::ALL
+                .into_iter()
+                .map(|state| (state.as_str().to_owned(), count(state) as u32))
+                .collect(),
+            ring_digest: status.ring_digest.clone(),
+            copies: status.copies,
+            slots_without_leader: status.slots_of(|leader| leader.is_none()),
+            slots_led_by_the_dead: status.slots_led_by_the_dead(),
+            slots_out_of_reach: status.slots_of(is_out_of_reach).min(not_led),
+            slots_short_of_copies: sum_slots(&nodes, |node| node.slots_short_of_copies),
+            slots_without_majority: if is_partitioned {
+                without_quorum.min(not_led)
+            } else {
+                without_quorum
+            },
+            moves: MovesReply::of(status),
+            nodes,
+            unreachable: status.unreachable.clone(),
+            links_down: status.links_down.clone(),
+            disk: status.disk.clone(),
+        }
+    }
+
+    /// The number of slots that are served. Nodes report at different times, so a migrating slot
+    /// may briefly be in no report: the reported counts are used only during an outage.
+    pub fn slots_served(&self) -> u32 {
+        let unled =
+            self.slots_without_leader + self.slots_led_by_the_dead + self.slots_out_of_reach;
+        match unled.max(self.slots_without_majority) {
+            0 => Slot::COUNT.into(),
+            unserved => u32::from(Slot::COUNT).saturating_sub(unserved).min(self.slots_led()),
+        }
+    }
+
+    /// Slots that have a leader with a quorum, according to each node's last report.
+    pub fn slots_led(&self) -> u32 {
+        sum_slots(&self.nodes, |node| node.slots_led)
+    }
+}
+
+/// Sums a slot count over all nodes. Capped, since a slot that migrated between two nodes' reports
+/// may count twice.
+fn sum_slots(nodes: &[NodeHealth], of: fn(&NodeHealth) -> u32) -> u32 {
+    nodes.iter().map(of).sum::<u32>().min(Slot::COUNT.into())
+}
+
+impl MovesReply {
+    /// Summarizes one node's view of all migrations.
+    pub fn of(status: &Status) -> Self {
+        let has_part = |moves: MovesHealth| moves.slots_left + moves.slots_done > 0;
+        let busy = status.nodes.iter().filter(|node| has_part(node.moves));
+        let nodes: BTreeMap<_, _> = busy.map(|node| (node.name.clone(), node.moves)).collect();
+        let total = nodes.values().copied().reduce(MovesHealth::merge).unwrap_or_default();
+        Self { paused: status.moves_paused, total, nodes }
+    }
+}

@@ -1,0 +1,26 @@
+//! The types of the admin API, which a node, the command line and the simulator share.
+//!
+//! * [`status`]: one node's view of itself and its cluster. All other replies derive from it.
+//! * [`health`]: the aggregated health of the cluster.
+//! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
+//! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
+//! * [`ring`]: the target placement, and the location of a key.
+//! * [`Token`]: the bearer token. Reading its file is the only I/O in this crate.
+#![forbid(unsafe_code)]
+
+mod deprecated;
+pub mod health;
+pub mod recovery;
+pub mod ring;
+pub mod status;
+mod token;
+pub mod verdict;
+
+pub use status::Status;
+pub use token::Token;
+
+/// Query of `GET /v1/node` that delays the exit of a leaving node until the outcome is read.
+pub const WATCH_LEAVE: &str = "watch=leave";
+
+/// Query that removes a member even if this node sees no majority, or slots wait for the member.
+pub const FORCE: &str = "force=true";

@@ -1,0 +1,29 @@
+//! The replies that show the target placement, and where a key is.
+
+use serde::{Deserialize, Serialize};
+
+use crate::status::RangeStatus;
+
+/// The reply of `GET /v1/cluster/ring`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RingReply {
+    /// Equal for nodes that agree on the ring.
+    pub digest: String,
+    /// The target placement: which nodes should own which slots.
+    pub ranges: Vec<RangeStatus>,
+}
+
+/// The reply of `GET /v1/cluster/ring/locate`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocateReply {
+    /// The key; invalid UTF-8 is shown as U+FFFD.
+    pub key: String,
+    /// Its slot.
+    pub slot: u16,
+    /// Name of the node that should lead the slot.
+    pub desired: Option<String>,
+    /// Name of the node that leads it now.
+    pub leader: Option<String>,
+    /// Address of the leader for Redis clients.
+    pub client: Option<String>,
+}

@@ -1,0 +1,116 @@
+//! The bearer token of the admin port, which nodes and the CLI read from a file.
+
+use std::fmt;
+use std::fs::File;
+use std::hint::black_box;
+use std::io::{ErrorKind, Read};
+use std::path::Path;
+
+/// Minimum length: a shorter token could be guessed.
+const BYTES_MIN: usize = 16;
+const FILE_BYTES_MAX: usize = 1 << 10;
+
+const GENERATE_TOKEN_ADVICE: &str = "`(umask 077; openssl rand -hex 16 >FILE)` makes one";
+
+const NO_FILE: &str = "--admin-token and PICCOLO_ADMIN_TOKEN take the name of a file, not the \
+                       token itself, and there is no such file";
+
+/// One word of printable ASCII, which any header can carry.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token(String);
+
+impl Token {
+    /// Reads the token from its file.
+    ///
+    /// # Errors
+    ///
+    /// A message that names the file and the problem, and never contains a token.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        let read = File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+        let token = match read {
+            Ok(_) => Self::parse(&bytes),
+            Err(error) if error.kind() == ErrorKind::NotFound && may_be_token(path) => {
+                return Err(NO_FILE.to_owned());
+            }
+            Err(error) => {
+                Err(format!("{error}: name the file that holds the token; {GENERATE_TOKEN_ADVICE}"))
+            }
+        };
+        token.map_err(|why| format!("--admin-token {}: {why}", path.display()))
+    }
+
+    /// Parses the contents of a token file.
+    ///
+    /// # Errors
+    ///
+    /// A message that names the problem, and never contains a token.
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(format!("longer than {FILE_BYTES_MAX} bytes: is it the right file?"));
+        }
+        let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+        let word = text.ok_or("the file must be UTF-8")?.trim_start_matches('\u{feff}').trim();
+        if word.len() < BYTES_MIN || !word.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!(
+                "a token is one word of {BYTES_MIN} or more ASCII characters; \
+                 {GENERATE_TOKEN_ADVICE}"
+            ));
+        }
+        Ok(Self(word.to_owned()))
+    }
+
+    /// The value of an `Authorization` header.
+    pub fn bearer(&self) -> String {
+        format!("Bearer {}", self.0)
+    }
+
+    /// Whether an `Authorization` value carries this token. Compares in constant time.
+    pub fn matches_header(&self, authorization: &str) -> bool {
+        let (scheme, given) = authorization.split_once(' ').unwrap_or_default();
+        let given = given.trim();
+        let pairs = given.bytes().zip(self.0.bytes());
+        let difference = pairs.fold(0, |bits, (one, other)| black_box(bits | (one ^ other)));
+        scheme.eq_ignore_ascii_case("bearer") && given.len() == self.0.len() && difference == 0
+    }
+}
+
+/// Whether the user may have passed the token itself as the path. File names usually have a dot or
+/// start with a slash; hexadecimal and base64 do not.
+fn may_be_token(path: &Path) -> bool {
+    let word = path.as_os_str().as_encoded_bytes();
+    path.is_relative() && !word.contains(&b'.') && Token::parse(word).is_ok()
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token(..)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_in_place_of_its_file_is_not_shown() {
+        assert_eq!(Token::read(Path::new("0123456789abcdef0123")), Err(NO_FILE.to_owned()));
+        let message = Token::read(Path::new("/no/such/admin.token")).unwrap_err();
+        assert!(message.starts_with("--admin-token /no/such/admin.token: "), "{message}");
+    }
+
+    #[test]
+    fn a_file_works_as_editors_save_it_or_the_cause_is_named() {
+        let token = Token::parse("\u{feff} 0123456789abcdef\r\n".as_bytes()).unwrap();
+        assert_eq!(token.bearer(), "Bearer 0123456789abcdef");
+        for (bytes, cause) in [
+            (&b""[..], "16 or more"),
+            (b"0123456789abcdef\nsecond", "one word"),
+            (b"\xff\xfea\0b\0", "UTF-8"),
+            (&[b'a'; 2000], "the right file"),
+        ] {
+            assert!(Token::parse(bytes).unwrap_err().contains(cause), "{cause}");
+        }
+    }
+}

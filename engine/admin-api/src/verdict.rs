@@ -1,0 +1,381 @@
+//! Grades a cluster as OK, DEGRADED or DOWN, with advice. Shared by `piccolo status` and the page.
+
+mod links;
+
+use std::cmp::Reverse;
+
+use piccolo_schema::ids::Slot;
+use piccolo_text::plural::{count_phrase, join_names, names_phrase};
+use piccolo_text::shell::quoted;
+use serde::Serialize;
+
+use crate::health::ClusterReply;
+use crate::status::{
+    BootstrapStatus, DiskState, MemberState, MemberStatus, NodeHealth, WholeDatabase,
+};
+
+/// Percent of `--max-memory` at which to warn; writes are refused at 100.
+const MEMORY_PERCENT_HIGH: u64 = 90;
+
+/// Maximum slots lacking a replica that migrations can explain. A lost node affects far more.
+const MIGRATING_SLOTS_MAX: u32 = 128;
+
+/// The severity of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Grade {
+    /// No action is needed.
+    Ok,
+    /// Every key can be read, but a node, a replica, memory or a disk is lacking.
+    Degraded,
+    /// Some keys, or all, cannot be read.
+    Down,
+}
+
+impl Grade {
+    fn finding(self, text: impl Into<String>) -> Finding {
+        Finding { state: self, text: text.into() }
+    }
+}
+
+/// Something that an operator should know.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// Its severity.
+    pub state: Grade,
+    /// What it is, and what to do about it.
+    pub text: String,
+}
+
+/// The reply of `GET /v1/cluster/health`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Verdict {
+    /// The severity of the worst finding.
+    pub state: Grade,
+    /// The findings, most urgent first.
+    pub findings: Vec<Finding>,
+}
+
+impl Verdict {
+    /// Grades one node's view of the cluster.
+    pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
+        let (past_grace, members): &(Vec<_>, Vec<_>) = &members
+            .iter()
+            .map(|of| links::with_effective_state(cluster, of))
+            .partition(|of| of.lapsed);
+        let outage = outage(cluster, members);
+        // In an outage no node is ready, so readiness is worth showing only during WAL replay.
+        let is_readiness_implied =
+            outage.is_some() && !cluster.nodes.iter().any(|node| node.loading);
+        let mut findings = Vec::from_iter(outage);
+        findings.extend(links::describe(cluster).map(|text| Grade::Degraded.finding(text)));
+        findings.extend(two_clusters(cluster));
+        findings.extend(cluster.nodes.iter().filter_map(disk));
+        findings.extend(cluster.nodes.iter().filter_map(stall));
+        findings.extend(diskless(cluster));
+        findings.extend(absences(cluster, members));
+        findings.extend(cluster.nodes.iter().filter_map(memory));
+        let caches = cluster.nodes.iter().filter(|node| node.evicts);
+        findings.extend(caches.flat_map(|node| &node.databases).filter_map(database_capacity));
+        findings.extend(replicas(cluster, members));
+        if !is_readiness_implied {
+            findings.extend(readiness(cluster));
+        }
+        findings.extend(stopped_past_grace(past_grace));
+        if cluster.moves.paused {
+            findings.push(Grade::Ok.finding("rebalancing is paused until `piccolo moves resume`"));
+        }
+        findings.sort_by_key(|finding| Reverse(finding.state));
+        Self { state: findings.first().map_or(Grade::Ok, |worst| worst.state), findings }
+    }
+}
+
+fn slots_have(count: u32) -> String {
+    count_phrase(count as usize, "slot has", "slots have")
+}
+
+fn unserved(cluster: &ClusterReply) -> u32 {
+    u32::from(Slot::COUNT) - cluster.slots_served()
+}
+
+fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
+    let lost = cluster.slots_without_majority;
+    let unserved = unserved(cluster);
+    let loading = cluster.nodes.iter().filter(|node| node.loading).count();
+    let text = if loading > 0 && (unserved > 0 || loading == cluster.nodes.len()) {
+        "keys are still being read from disk: wait".to_owned()
+    } else if cluster.cluster.is_none() {
+        format!("{} {}", cluster.seen_by, describe_cluster_search(cluster, members))
+    } else if unserved > 0 && !cluster.links_down.is_empty() && absent_members(members).is_empty() {
+        let (slots, name) = (count_phrase(unserved as usize, "slot", "slots"), &cluster.seen_by);
+        format!("{name} cannot serve {slots} until the links between the nodes are repaired")
+    } else if lost > 0 && cluster.disk.is_some() {
+        describe_recovery_poll(cluster, members)
+    } else if lost > 0 {
+        let (slots, remedy) = (slots_have(unserved), remedy(members));
+        format!("{slots} no quorum, and commands for their keys fail: {remedy}")
+    } else if unserved > 0 {
+        let (slots, remedy) = (slots_have(unserved), remedy(members));
+        format!("{slots} no leader, and commands for their keys wait: {remedy}")
+    } else {
+        return None;
+    };
+    Some(Grade::Down.finding(text))
+}
+
+/// What a node without a cluster is waiting for.
+fn describe_cluster_search(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+    if members.is_empty() {
+        "is starting: wait".to_owned()
+    } else if cluster.disk.as_ref().is_some_and(|disk| disk.log_bytes > 0) {
+        "is looking for the members listed in its data directory: wait".to_owned()
+    } else if let Some(BootstrapStatus { expected, found }) = &cluster.founding {
+        let found = if found.is_empty() { "no other node".to_owned() } else { join_names(found) };
+        format!(
+            "has found no cluster: bootstrap needs {expected} nodes (--expect), and it sees \
+             {found}; start the others, or check its log if they are running"
+        )
+    } else {
+        "has found no cluster: start the nodes in its --join list; if all are running and none \
+         has --expect, give each --expect N"
+            .to_owned()
+    }
+}
+
+/// Describes a recovery poll: with disks, slots resume once every member has reported its replicas.
+fn describe_recovery_poll(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+    let (lost, absent_members) = (unserved(cluster) as usize, absent_members(members));
+    if absent_members.is_empty() {
+        let slots = count_phrase(lost, "slot is", "slots are");
+        return format!("{slots} not served yet: all members are up, so wait up to about 15 s");
+    }
+    let keys: u64 = cluster.nodes.iter().map(|node| node.keys_without_majority).sum();
+    format!(
+        "{} for {}, which may have later writes than the {} on live nodes: {}",
+        count_phrase(lost, "slot waits", "slots wait"),
+        join_names(&absent_members),
+        count_phrase(keys as usize, "key", "keys"),
+        remedy(members)
+    )
+}
+
+/// The names of the members that do not respond, but may come back.
+fn absent_members(members: &[MemberStatus]) -> Vec<String> {
+    let states = [MemberState::Dead, MemberState::Suspect, MemberState::Stopped];
+    states.map(|state| state.names(members)).concat()
+}
+
+fn count_without_left(members: &[MemberStatus]) -> usize {
+    members.iter().filter(|member| member.state != MemberState::Left).count()
+}
+
+/// Advice on how to make unavailable slots available again.
+fn remedy(members: &[MemberStatus]) -> String {
+    let absent_members = absent_members(members);
+    if absent_members.is_empty() {
+        return "service resumes within about 15 s if all nodes run under their old names"
+            .to_owned();
+    }
+    let subject = names_phrase(&absent_members, "again under its name", "again under their names");
+    let is_outnumbered = 2 * absent_members.len() > count_without_left(members);
+    let doubt = if is_outnumbered {
+        " (if they are running, this node is partitioned: query them instead)"
+    } else {
+        ""
+    };
+    format!("start {subject}{doubt}; only if that is impossible, see `piccolo recover`")
+}
+
+fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {
+    let (name, seed) = (&cluster.seen_by, cluster.foreign_seed.as_ref()?);
+    Some(Grade::Degraded.finding(format!(
+        "the --join list of {name} has {seed}, which is in another cluster with its own data: \
+         clusters never merge, so fix --join, or restart the nodes whose keys you can discard \
+         with empty data directories"
+    )))
+}
+
+fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
+    let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
+    let (stopped, mut findings) = (MemberState::Stopped.names(members), Vec::new());
+    // In an outage, its own finding names the absent members, with different advice.
+    let is_served = unserved(cluster) == 0;
+    if !dead.is_empty() && is_served {
+        findings.push(format!(
+            "{} again under the same name, or remove it with {}",
+            names_phrase(&dead, "is dead: start it", "are dead: start each"),
+            remove_commands(&dead)
+        ));
+    }
+    if !silent.is_empty() {
+        let subject = names_phrase(&silent, "does not answer", "do not answer");
+        findings.push(format!("{subject}: failure detection takes up to about 25 s"));
+    }
+    // If no slot lacks a replica, the stopped node has given its slots away.
+    if !stopped.is_empty() && cluster.slots_short_of_copies > 0 && is_served {
+        findings.push(names_phrase(
+            &stopped,
+            "is stopped: start it again",
+            "are stopped: start them again",
+        ));
+    }
+    findings.into_iter().map(|text| Grade::Degraded.finding(text)).collect()
+}
+
+/// The commands that remove these members.
+fn remove_commands(names: &[String]) -> String {
+    let commands: Vec<_> =
+        names.iter().map(|name| format!("`piccolo remove {}`", quoted(name))).collect();
+    join_names(&commands)
+}
+
+fn stopped_past_grace(past_grace: &[MemberStatus]) -> Option<Finding> {
+    (!past_grace.is_empty()).then(|| {
+        let names = MemberState::Stopped.names(past_grace);
+        let (subject, remove_commands) =
+            (names_phrase(&names, "has", "have"), remove_commands(&names));
+        Grade::Ok.finding(format!(
+            "{subject} been stopped for longer than --down-grace: clean up the member list with \
+             {remove_commands}"
+        ))
+    })
+}
+
+/// A finding if only some of the nodes have a data directory.
+fn diskless(cluster: &ClusterReply) -> Option<Finding> {
+    let without = cluster.nodes.iter().filter(|node| !node.has_data_dir);
+    let names: Vec<String> = without.map(|node| node.name.clone()).collect();
+    (1..cluster.nodes.len()).contains(&names.len()).then(|| {
+        let subject = names_phrase(&names, "has", "have");
+        Grade::Degraded.finding(format!(
+            "{subject} no --data-dir, so an outage may lose writes: give every node one"
+        ))
+    })
+}
+
+fn disk(node: &NodeHealth) -> Option<Finding> {
+    let fault = node.disk_trouble.map(|state| describe_disk(&node.name, state));
+    let loading = node.loading.then(|| format!("{} is replaying its WAL", node.name));
+    fault.or(loading).map(|text| Grade::Degraded.finding(text))
+}
+
+/// The node answers heartbeats and keeps its leases, so nothing else shows it.
+fn stall(node: &NodeHealth) -> Option<Finding> {
+    node.stalled.then(|| {
+        Grade::Degraded.finding(format!(
+            "a shard of {} has not run for seconds, and commands for its keys wait: see the \
+             node's slow log and the load of its machine",
+            node.name
+        ))
+    })
+}
+
+/// Describes the disk state of the node `name`, with advice.
+pub fn describe_disk(name: &str, state: DiskState) -> String {
+    let how = match state {
+        DiskState::Well => "is healthy",
+        DiskState::Late => "is too slow, and writes wait for it: check what else uses it",
+        DiskState::Full => {
+            "is full, and writes to slots led there are refused: free disk space, or delete keys"
+        }
+        DiskState::Failing => {
+            "is failing, and writes to slots led there are refused: see the node's log"
+        }
+    };
+    format!("the disk of {name} {how}")
+}
+
+fn memory(node: &NodeHealth) -> Option<Finding> {
+    let NodeHealth { name, memory_used_bytes: used, memory_limit_bytes: limit, .. } = node;
+    let percent = used.saturating_mul(100).checked_div(*limit)?;
+    // A cache is meant to be full.
+    (percent >= MEMORY_PERCENT_HIGH && !node.evicts).then(|| {
+        Grade::Degraded.finding(format!(
+            "{name} uses {percent} % of its --max-memory, and refuses writes at 100: raise it, \
+             delete keys, or set --evict"
+        ))
+    })
+}
+
+fn database_capacity(database: &WholeDatabase) -> Option<Finding> {
+    let WholeDatabase { number, bytes, room_bytes, .. } = *database;
+    let percent = bytes.saturating_mul(100).checked_div(bytes.saturating_add(room_bytes?))?;
+    (percent >= MEMORY_PERCENT_HIGH).then(|| {
+        Grade::Degraded.finding(format!(
+            "database {number} uses {percent} % of its capacity and is never evicted; at 100 its \
+             nodes refuse writes to every database: raise --max-memory, or delete keys"
+        ))
+    })
+}
+
+fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
+    let (count, replicas) = (cluster.slots_short_of_copies, cluster.copies);
+    if count == 0 {
+        return None;
+    }
+    if count_without_left(members) == 1 && cluster.founding.is_none() {
+        let text = "a single node without --data-dir: its keys are lost when it exits";
+        return cluster.disk.is_none().then(|| Grade::Ok.finding(text));
+    }
+    let stopped = MemberState::Stopped.names(members);
+    let absent_members = absent_members(members);
+    let why = match cluster.nodes.len() {
+        _ if !cluster.links_down.is_empty() && absent_members.is_empty() => {
+            "the other replicas catch up once the links are repaired".into()
+        }
+        _ if cluster.nodes.iter().any(|node| node.loading) && absent_members.is_empty() => {
+            "more are created once the WAL is replayed".into()
+        }
+        nodes if nodes + stopped.len() < replicas as usize => {
+            let remedy =
+                if absent_members.is_empty() { "; add a node, or lower --replicas" } else { "" };
+            format!("only {} available{remedy}", count_phrase(nodes, "node is", "nodes are"))
+        }
+        nodes if nodes < replicas as usize => {
+            format!(
+                "more are created once {} back, or others join",
+                names_phrase(&stopped, "is", "are")
+            )
+        }
+        _ if cluster.moves.total.slots_left > 0 => "more are being created".into(),
+        _ if absent_members.is_empty() => {
+            "the membership has just changed; check again in a few seconds".into()
+        }
+        // Replicas are not recreated elsewhere during a restart.
+        _ => {
+            let subject = names_phrase(&absent_members, "is", "are");
+            format!("more are created once {subject} back, or after --down-grace (default 30 s)")
+        }
+    };
+    let text = format!("{} fewer live replicas than the {replicas} configured", slots_have(count));
+    let grade = if are_only_migrating(cluster) { Grade::Ok } else { Grade::Degraded };
+    Some(grade.finding(format!("{text}: {why}")))
+}
+
+/// A migrating slot may briefly count as lacking a replica, which should not raise an alert. A
+/// replica that is missing or still being copied is never excused.
+fn are_only_migrating(cluster: &ClusterReply) -> bool {
+    let under_way = cluster.moves.total.slots_left.min(MIGRATING_SLOTS_MAX);
+    cluster.nodes.len() >= cluster.copies as usize
+        && cluster.slots_short_of_copies <= under_way
+        && cluster.nodes.iter().all(|node| node.slots_under_replicated == 0)
+}
+
+/// Nodes that are not ready. That is OK: a node that waits for its slots still serves every key.
+fn readiness(cluster: &ClusterReply) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if !cluster.ready {
+        let why = cluster.not_ready_because.as_deref().unwrap_or("it has only just started");
+        findings.push(Grade::Ok.finding(format!("{} is not ready: {why}", cluster.seen_by)));
+    }
+    let waiting = cluster.nodes.iter().filter(|node| !node.ready && node.name != cluster.seen_by);
+    let waiting: Vec<String> = waiting.map(|node| node.name.clone()).collect();
+    if !waiting.is_empty() {
+        let names = names_phrase(&waiting, "is not ready", "are not ready");
+        let moves = cluster.moves.paused || cluster.moves.total.slots_left > 0;
+        let why =
+            if moves { "rebalancing has not finished" } else { "see /readyz on the admin port" };
+        findings.push(Grade::Ok.finding(format!("{names}: {why}")));
+    }
+    findings
+}

@@ -1,0 +1,192 @@
+//! A connection that reconnects and retries on transient errors, so every request of an import must
+//! be idempotent.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use super::address::Address;
+use super::error::ImportError;
+use super::progress::print_line;
+use super::socket::{Request, RespSocket, command, error_code, words};
+use crate::deadline::{Deadline, pause};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Error codes that go away by themselves, or when the operator frees space.
+const TRANSIENT_ERRORS: [&str; 8] =
+    ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "OOM", "TRYAGAIN", "UNKNOWN"];
+
+pub(super) struct Connection {
+    pub(super) address: Address,
+    /// `None` until connected, and after an I/O error, when replies may still be in flight.
+    socket: Option<RespSocket>,
+    /// Until the server has replied once, a failed connection is taken for a wrong address.
+    has_answered: bool,
+    timeout: Duration,
+}
+
+/// Why an attempt did not get all its replies.
+enum AttemptError {
+    Socket(io::Error),
+    Transient(String),
+    Permanent(ImportError),
+}
+
+impl From<io::Error> for AttemptError {
+    fn from(error: io::Error) -> Self {
+        Self::Socket(error)
+    }
+}
+
+impl Connection {
+    /// Connects lazily. Fails after `timeout` in which no command got through.
+    pub(super) fn new(address: Address, timeout: Duration) -> Self {
+        Self { address, socket: None, has_answered: false, timeout }
+    }
+
+    pub(super) fn database(&self) -> u64 {
+        self.address.database.unwrap_or(0)
+    }
+
+    /// Selects the database for the following commands, by reconnecting.
+    pub(super) fn select(&mut self, database: u64) {
+        if database != self.database() {
+            (self.address.database, self.socket) = (Some(database), None);
+        }
+    }
+
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, ImportError> {
+        Ok(self.call_all(&[command(words)])?.concat())
+    }
+
+    /// Returns the replies in order, including permanent errors.
+    pub(super) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, ImportError> {
+        let mut replies = vec![Vec::new(); requests.len()];
+        self.pipeline(requests, |at, reply| replies[at] = reply.to_vec())?;
+        Ok(replies)
+    }
+
+    /// Gives `each` the index and the reply of every request, once, in any order.
+    pub(super) fn pipeline(
+        &mut self,
+        requests: &[Request],
+        mut each: impl FnMut(usize, &[u8]),
+    ) -> Result<(), ImportError> {
+        let mut pending: VecDeque<usize> = (0..requests.len()).collect();
+        let (mut deadline, mut has_printed) = (Deadline::after(self.timeout), false);
+        loop {
+            let before = pending.len();
+            let Err(failure) = self.attempt(requests, &mut pending, &mut each) else {
+                return Ok(());
+            };
+            let (reason, seconds) = (self.reason_to_wait(failure)?, self.timeout.as_secs());
+            if pending.len() < before {
+                deadline = Deadline::after(self.timeout);
+            }
+            if deadline.remaining().is_none() {
+                return Err(ImportError::GaveUp(self.address.to_string(), reason, seconds));
+            }
+            if !std::mem::replace(&mut has_printed, true) {
+                print_line(&format!("waiting up to {seconds} s for {}: {reason}", self.address));
+            }
+            pause(RETRY_INTERVAL);
+        }
+    }
+
+    /// The error for an unexpected reply.
+    pub(super) fn unexpected(&self, reply: &[u8]) -> ImportError {
+        let server = self.address.to_string();
+        match error_code(reply) {
+            Some("NOAUTH") => {
+                self.address.unusable("requires a password: write redis://:PASSWORD@HOST:PORT")
+            }
+            Some("MOVED" | "ASK") => ImportError::Changed(server, "migrated slots"),
+            Some(_) => ImportError::Refused(server, words(reply)),
+            None => ImportError::NotRedis(server),
+        }
+    }
+
+    fn attempt(
+        &mut self,
+        requests: &[Request],
+        pending: &mut VecDeque<usize>,
+        each: &mut impl FnMut(usize, &[u8]),
+    ) -> Result<(), AttemptError> {
+        let mut socket = self.socket.take().map_or_else(|| self.connect(), Ok)?;
+        socket.send(pending.iter().map(|at| &requests[*at]))?;
+        let mut outcome = Ok(());
+        for _ in 0..pending.len() {
+            let reply = &*socket.receive_result(&requests[pending[0]])?;
+            self.has_answered = true;
+            if let Some(failure) = transient_error(reply) {
+                outcome = Err(failure);
+                pending.rotate_left(1);
+            } else if let Some(at) = pending.pop_front() {
+                each(at, reply);
+            }
+        }
+        self.socket = Some(socket);
+        outcome
+    }
+
+    fn connect(&self) -> Result<RespSocket, AttemptError> {
+        let Address { host_and_port, credentials, database, .. } = &self.address;
+        let mut socket = RespSocket::connect(host_and_port)?;
+        if !credentials.is_empty() {
+            let mut words: Vec<&[u8]> = vec![b"AUTH"];
+            words.extend(credentials.iter().map(Vec::as_slice));
+            socket.send([&command(&words)])?;
+            if let Some(why) = login_refusal(socket.receive()?) {
+                return Err(AttemptError::Permanent(self.address.unusable(why)));
+            }
+        }
+        if let Some(database @ 1..) = database {
+            socket.send([&command(&[b"SELECT", database.to_string().as_bytes()])])?;
+            let reply = socket.receive()?;
+            if error_code(reply).is_some() {
+                let permanent = || AttemptError::Permanent(self.unexpected(reply));
+                return Err(transient_error(reply).unwrap_or_else(permanent));
+            }
+        }
+        Ok(socket)
+    }
+
+    fn reason_to_wait(&self, failure: AttemptError) -> Result<String, ImportError> {
+        let error = match failure {
+            AttemptError::Socket(error) => error,
+            AttemptError::Transient(reason) => return Ok(reason),
+            AttemptError::Permanent(error) => return Err(error),
+        };
+        match (error.kind(), self.has_answered) {
+            (ErrorKind::InvalidData, _)
+            | (
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::WouldBlock,
+                false,
+            ) => Err(ImportError::NotRedis(self.address.to_string())),
+            (_, false) => Err(ImportError::Unreachable(self.address.to_string(), error)),
+            (ErrorKind::UnexpectedEof, true) => Ok("it closed the connection".to_owned()),
+            (ErrorKind::WouldBlock, true) => Ok("it does not answer".to_owned()),
+            (_, true) => Ok(error.to_string()),
+        }
+    }
+}
+
+fn transient_error(reply: &[u8]) -> Option<AttemptError> {
+    let code = error_code(reply).filter(|code| TRANSIENT_ERRORS.contains(code))?;
+    Some(AttemptError::Transient(match code {
+        "OOM" => words(reply) + " (it is full: raise --max-memory, or add nodes)",
+        // The server's message advises against retrying the write, which is harmless here.
+        "UNKNOWN" => "one of its nodes did not answer a write".to_owned(),
+        _ => words(reply),
+    }))
+}
+
+/// Describes an `AUTH` error in our own words: the server's message may repeat the password.
+fn login_refusal(reply: &[u8]) -> Option<&'static str> {
+    Some(match error_code(reply)? {
+        "WRONGPASS" => "does not accept this user and password",
+        _ if reply.starts_with(b"-ERR max number of clients") => "has too many clients",
+        _ => "does not accept the password: is it wrong, or is none needed?",
+    })
+}

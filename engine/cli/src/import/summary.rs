@@ -1,0 +1,99 @@
+//! The summary of an import: how many keys were imported, and how many were skipped and why.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use piccolo_schema::limits::KEY_BYTES_MAX;
+use piccolo_text::plural::count_phrase;
+
+use crate::units;
+
+/// Maximum number of skip reasons with their own line; a file may name any number of databases.
+const REASONS_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Summary {
+    /// Keys that the target has acknowledged.
+    pub(super) imported: usize,
+    pub(super) expiring: usize,
+    /// Hashes of which a field has a time to live.
+    pub(super) hashes_with_field_ttl: usize,
+    pub(super) bytes: u64,
+    pub(super) seconds: u32,
+    pub(super) notes: BTreeSet<String>,
+    skipped: BTreeMap<SkipReason, usize>,
+}
+
+/// Why a key is skipped.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SkipReason {
+    Expired,
+    Type(String),
+    /// Too long for the target, which accepts strings of up to this many bytes.
+    TooLong(usize),
+    Dropped,
+    Database(u64),
+    Other,
+}
+
+impl Summary {
+    pub(super) fn skip(&mut self, reason: SkipReason, keys: usize) {
+        let has_line = self.skipped.len() < REASONS_MAX
+            || self.skipped.contains_key(&reason)
+            || reason == SkipReason::Expired;
+        *self.skipped.entry(if has_line { reason } else { SkipReason::Other }).or_default() += keys;
+    }
+
+    /// The number of skipped keys that count as a loss. Expired keys do not, nor do keys of other
+    /// databases if the user chose one.
+    pub(super) fn missed(&self, database_is_chosen: bool) -> usize {
+        let missed = self.skipped.iter().map(|(reason, keys)| match reason {
+            SkipReason::Expired => 0,
+            SkipReason::Database(_) if database_is_chosen => 0,
+            _ => *keys,
+        });
+        missed.sum()
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys = count_phrase(self.imported, "key", "keys");
+        let (bytes, time) = (units::bytes(self.bytes), units::time(self.seconds));
+        writeln!(out, "imported {keys} ({bytes}) in {time}, {} with a TTL", self.expiring)?;
+        for (reason, keys) in &self.skipped {
+            writeln!(out, "skipped {} {reason}", count_phrase(*keys, "key", "keys"))?;
+        }
+        if self.hashes_with_field_ttl > 0 {
+            let hashes = count_phrase(self.hashes_with_field_ttl, "hash has", "hashes have");
+            writeln!(
+                out,
+                "note: {hashes} fields with a TTL: the imported fields expire only with their key"
+            )?;
+        }
+        self.notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))
+    }
+}
+
+impl fmt::Display for SkipReason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expired => write!(out, "that had expired"),
+            Self::Type(name) => {
+                write!(out, "of type {name}: the import does not support that type")
+            }
+            Self::Dropped => write!(out, "that the target evicted or lost while half written"),
+            Self::TooLong(bytes) => write!(
+                out,
+                "too long for the target: it accepts keys up to {} and values up to {}",
+                units::bytes(KEY_BYTES_MAX.min(*bytes) as u64),
+                units::bytes(*bytes as u64)
+            ),
+            Self::Database(number) => write!(
+                out,
+                "of database {number}: --database {number} imports it into the database of --to"
+            ),
+            Self::Other => write!(out, "of other databases and types"),
+        }
+    }
+}

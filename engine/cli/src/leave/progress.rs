@@ -1,0 +1,136 @@
+//! Shows the progress of a leave: a bar on a terminal, otherwise a periodic line.
+
+use std::io::{self, Write};
+
+use piccolo_admin_api::status::Status;
+use piccolo_text::plural::count_phrase;
+
+use super::slots_left;
+use crate::units;
+
+const BAR_COLUMNS: usize = 16;
+const LINE_EVERY_SECONDS: u64 = 5;
+
+/// Seconds of progress that an estimate of the remaining time needs.
+const ESTIMATE_AFTER_SECONDS: u64 = 5;
+
+const CLEAR_LINE: &str = "\r\x1b[K";
+
+/// A line that wraps cannot be redrawn, so the bar is cut at the edge of the terminal.
+const WRAP_OFF: &str = "\x1b[?7l";
+const WRAP_ON: &str = "\x1b[?7h";
+
+/// What has been shown of one leave. Times are the node's uptime in seconds.
+pub(super) struct Progress {
+    has_bar: bool,
+    is_drawn: bool,
+    /// The highest number of remaining slots, and when it was first seen.
+    start: (u32, u64),
+    next_line: u64,
+    blocked_because: Option<String>,
+}
+
+impl Progress {
+    pub(super) fn new(has_bar: bool) -> Self {
+        Self { has_bar, is_drawn: false, start: (0, 0), next_line: 0, blocked_because: None }
+    }
+
+    pub(super) fn show(&mut self, status: &Status, out: &mut dyn Write) -> io::Result<()> {
+        // The node has not processed the request yet.
+        if !status.leaving {
+            return Ok(());
+        }
+        self.is_drawn = self.has_bar;
+        if slots_left(status) > self.start.0 {
+            self.start = (slots_left(status), status.uptime_seconds);
+        }
+        let blocked = status.departure.as_ref().and_then(|of| of.blocked_because.clone());
+        self.clear(out)?;
+        if let Some(reason) = blocked.as_ref().filter(|_| blocked != self.blocked_because) {
+            writeln!(out, "{} cannot leave yet, and keeps serving: {reason}", status.name)?;
+        }
+        self.blocked_because = blocked;
+        if self.has_bar {
+            write!(out, "{WRAP_OFF}{}{WRAP_ON}", self.line(status))?;
+        } else if status.uptime_seconds >= self.next_line {
+            self.next_line = status.uptime_seconds + LINE_EVERY_SECONDS;
+            writeln!(out, "{}", self.line(status))?;
+        }
+        out.flush()
+    }
+
+    /// Removes the bar, so that other text can follow.
+    pub(super) fn clear(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.is_drawn {
+            write!(out, "{CLEAR_LINE}")?;
+        }
+        out.flush()
+    }
+
+    fn line(&self, status: &Status) -> String {
+        let ((total, since), left) = (self.start, slots_left(status));
+        let done = u64::from(total - left);
+        let share = |of: u64| (done * of).checked_div(total.into()).unwrap_or(of);
+        let filled = "#".repeat(share(BAR_COLUMNS as u64) as usize);
+        let bar = if self.has_bar { format!("[{filled:.<BAR_COLUMNS$}] ") } else { String::new() };
+        let slots = count_phrase(left as usize, "slot", "slots");
+        let mut parts =
+            vec![format!("{}: {bar}{}%, {slots} to hand over", status.name, share(100))];
+        // A large slot takes long, and only the byte count shows its progress.
+        let sent: u64 = status.nodes.iter().map(|node| node.moves.bytes_done).sum();
+        parts.extend((sent > 0).then(|| format!("{} sent", units::bytes(sent))));
+        let passed = status.uptime_seconds.saturating_sub(since);
+        if passed >= ESTIMATE_AFTER_SECONDS && done > 0 && left > 0 {
+            let seconds = (passed * u64::from(left)).div_ceil(done);
+            parts.push(format!("{} left", units::time(seconds.try_into().unwrap_or(u32::MAX))));
+        }
+        parts.join(", ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_admin_api::status::Departure;
+
+    use super::*;
+
+    fn leaving(slots_left: u32, uptime_seconds: u64) -> Status {
+        let departure = Some(Departure { slots_left, ..Departure::default() });
+        Status {
+            name: "anna".into(),
+            leaving: true,
+            departure,
+            uptime_seconds,
+            ..Status::default()
+        }
+    }
+
+    fn render(has_bar: bool, statuses: &[Status]) -> String {
+        let (mut progress, mut out) = (Progress::new(has_bar), Vec::new());
+        for status in statuses {
+            progress.show(status, &mut out).unwrap();
+        }
+        progress.clear(&mut out).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn without_a_terminal_progress_is_a_line_every_five_seconds() {
+        let mut blocked = leaving(300, 111);
+        blocked.departure.as_mut().unwrap().blocked_because = Some("why".into());
+        let statuses = [leaving(400, 100), leaving(390, 101), leaving(300, 110)];
+        assert_eq!(
+            render(false, &[&statuses[..], &[blocked.clone(), blocked]].concat()),
+            "anna: 0%, 400 slots to hand over\n\
+             anna: 25%, 300 slots to hand over, 30 s left\n\
+             anna cannot leave yet, and keeps serving: why\n"
+        );
+    }
+
+    #[test]
+    fn a_terminal_gets_one_bar_that_is_redrawn_and_removed() {
+        let text = render(true, &[leaving(400, 100), leaving(300, 101)]);
+        assert!(text.contains("anna: [####............] 25%, 300 slots to hand over"), "{text:?}");
+        assert!(!text.contains('\n') && text.ends_with("\r\x1b[K"), "{text:?}");
+    }
+}

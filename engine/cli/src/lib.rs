@@ -1,0 +1,62 @@
+//! The commands of `piccolo` that operate a running cluster.
+//!
+//! * [`members`], [`ring`], [`locate`]: query a running node over its admin port.
+//! * [`status`], [`moves`]: the cluster's health; show, pause and resume rebalancing.
+//! * [`top`]: the load of each node, live.
+//! * [`leave`], [`remove`], [`recover`]: decommission a node; remove a dead member, or all dead
+//!   members after a quorum loss.
+//! * [`import`]: copy the keys of Redis, from a file or a server.
+//! * [`http`], [`nodes`]: the client of the admin API, and the addresses that it tries.
+//! * [`error`]: the errors, one line each.
+#![forbid(unsafe_code)]
+
+pub mod deadline;
+pub mod error;
+pub mod http;
+pub mod import;
+pub mod leave;
+pub mod locate;
+pub mod members;
+pub mod moves;
+pub mod nodes;
+mod overview;
+pub mod recover;
+pub mod remove;
+pub mod ring;
+pub mod status;
+mod table;
+pub mod terminal;
+pub mod top;
+pub mod units;
+
+use clap::{Args, ValueEnum};
+
+pub use error::CliError;
+
+/// The flags of every command that queries a node.
+#[derive(Args, Debug, Clone)]
+pub struct QueryFlags {
+    /// The nodes to query.
+    #[command(flatten)]
+    pub admin: nodes::Nodes,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    pub output: Output,
+}
+
+/// An output format.
+#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Output {
+    /// For people.
+    Table,
+    /// For programs.
+    Json,
+}
+
+/// Writes `value` as pretty-printed JSON, followed by a newline.
+fn write_json(out: &mut dyn std::io::Write, value: &impl serde::Serialize) -> Result<(), CliError> {
+    serde_json::to_writer_pretty(&mut *out, value)
+        .map_err(std::io::Error::from)
+        .and_then(|()| writeln!(out))
+        .map_err(CliError::Output)
+}

@@ -1,0 +1,41 @@
+//! `piccolo members`: lists the members of the cluster.
+
+use std::io::Write;
+
+use piccolo_admin_api::status::MemberStatus;
+
+use super::error::CliError;
+use super::table::Table;
+use super::{Output, QueryFlags, http, write_json};
+
+/// Queries a node and prints the result.
+///
+/// # Errors
+///
+/// If the request fails, or the output cannot be written.
+pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
+    let members: Vec<MemberStatus> = http::get(&flags.admin, "/v1/cluster/members", http::TIMEOUT)?;
+    match flags.output {
+        Output::Json => write_json(out, &members),
+        Output::Table => draw(&members, out),
+    }
+}
+
+fn draw(members: &[MemberStatus], out: &mut dyn Write) -> Result<(), CliError> {
+    let mut table =
+        Table::new(&["NAME", "STATE", "CLIENT", "PEER", "ADMIN", "SHARDS", "WEIGHT", "ZONE", "ID"]);
+    for member in members {
+        table.row([
+            member.name.clone(),
+            member.state.as_str().into(),
+            member.client.clone(),
+            member.peer.clone(),
+            member.admin.clone(),
+            member.shards.to_string(),
+            member.weight.to_string(),
+            member.zone.clone(),
+            member.id.clone(),
+        ]);
+    }
+    table.write(out).map_err(CliError::Output)
+}

@@ -1,0 +1,117 @@
+//! `piccolo moves`: shows the progress of rebalancing, and pauses or resumes it.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use piccolo_admin_api::health::MovesReply;
+use piccolo_admin_api::status::MovesHealth;
+use piccolo_text::plural::count_phrase;
+
+use super::deadline::{Deadline, pause};
+use super::error::CliError;
+use super::table::Table;
+use super::units::{bytes, time};
+use super::{Output, QueryFlags, http, write_json};
+
+/// How often the node is polled until it has applied the change.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long to wait for the change, in seconds; the node needs some 0.05.
+const WAIT_SECONDS: u64 = 5;
+
+/// The flags of `piccolo moves`.
+#[derive(Args, Debug, Clone)]
+pub struct MovesFlags {
+    /// Pause or resume rebalancing in the whole cluster [default: only show its progress]
+    #[arg(value_enum)]
+    pub change: Option<MovesChange>,
+    /// Any node; it notifies the others.
+    #[command(flatten)]
+    pub ask: QueryFlags,
+}
+
+/// A change to rebalancing.
+#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MovesChange {
+    /// Start no new slot migrations.
+    Pause,
+    /// Continue rebalancing.
+    Resume,
+}
+
+/// Pauses or resumes rebalancing if requested, and shows its progress.
+///
+/// # Errors
+///
+/// If the request fails, the node does not apply it in time, or the output cannot be written.
+pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
+    let QueryFlags { admin, output } = &flags.ask;
+    let ask = || http::get::<MovesReply>(admin, "/v1/cluster/moves", http::TIMEOUT);
+    let moves = match flags.change {
+        None => ask()?,
+        Some(change) => {
+            let (word, paused) = match change {
+                MovesChange::Pause => ("pause", true),
+                MovesChange::Resume => ("resume", false),
+            };
+            http::post(admin, &format!("/v1/cluster/moves/{word}"), http::TIMEOUT)?;
+            let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
+            loop {
+                let moves = ask()?;
+                if moves.paused == paused {
+                    break moves;
+                }
+                if deadline.remaining().is_none() {
+                    return Err(CliError::NotPaused { seconds: WAIT_SECONDS });
+                }
+                pause(POLL_INTERVAL);
+            }
+        }
+    };
+    match output {
+        Output::Json => write_json(out, &moves),
+        Output::Table => {
+            if matches!(flags.change, Some(MovesChange::Resume)) {
+                writeln!(out, "rebalancing is resumed").map_err(CliError::Output)?;
+            }
+            draw(&moves, out).map_err(CliError::Output)
+        }
+    }
+}
+
+fn draw(moves: &MovesReply, out: &mut dyn Write) -> std::io::Result<()> {
+    writeln!(out, "{}", describe_progress(moves))?;
+    if moves.nodes.is_empty() {
+        return Ok(());
+    }
+    writeln!(out)?;
+    let mut table = Table::new(&["FROM", "SLOTS LEFT", "DONE", "SENT", "TIME LEFT"]);
+    for (name, moves) in &moves.nodes {
+        let MovesHealth { slots_left, slots_done, bytes_done, seconds_left } = *moves;
+        table.row([
+            name.clone(),
+            slots_left.to_string(),
+            slots_done.to_string(),
+            bytes(bytes_done),
+            seconds_left.map_or_else(String::new, time),
+        ]);
+    }
+    table.write(out)
+}
+
+/// The progress of rebalancing, in one line.
+pub(super) fn describe_progress(moves: &MovesReply) -> String {
+    let MovesHealth { slots_left, slots_done, bytes_done, seconds_left } = moves.total;
+    let text = if slots_left == 0 {
+        "none in progress".to_owned()
+    } else {
+        let all = count_phrase((slots_left + slots_done) as usize, "slot", "slots");
+        format!("{slots_done} of {all} moved, {} sent", bytes(bytes_done))
+    };
+    match seconds_left {
+        _ if moves.paused => text + "; paused (`piccolo moves resume`)",
+        Some(seconds) => format!("{text}, about {} left", time(seconds)),
+        None => text,
+    }
+}

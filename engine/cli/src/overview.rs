@@ -1,0 +1,63 @@
+//! One node's view of the whole cluster, which `piccolo status` and `piccolo top` both display.
+
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
+use piccolo_admin_api::verdict::{Grade, Verdict};
+use serde::Serialize;
+
+use super::error::CliError;
+use super::{QueryFlags, http};
+
+/// The cluster's state, and the verdict on it.
+#[derive(Debug, Serialize)]
+pub(super) struct ClusterOverview {
+    #[serde(flatten)]
+    pub(super) verdict: Verdict,
+    #[serde(flatten)]
+    pub(super) cluster: ClusterReply,
+    #[serde(skip)]
+    members: Vec<MemberStatus>,
+    /// The flags that another command needs to reach the same node.
+    #[serde(skip)]
+    flags: String,
+}
+
+impl ClusterOverview {
+    /// Fetches the state and grades it locally, so that it works with a node of any version.
+    pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
+        let cluster = http::get(&flags.admin, "/v1/cluster", http::TIMEOUT)?;
+        let members: Vec<_> = http::get(&flags.admin, "/v1/cluster/members", http::TIMEOUT)?;
+        let verdict = Verdict::of(&cluster, &members);
+        Ok(Self { verdict, cluster, members, flags: flags.admin.flags() })
+    }
+
+    /// Each member that has not left, with its own health report if it responds.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (&MemberStatus, Option<&NodeHealth>)> {
+        let members = self.members.iter().filter(|member| member.state != MemberState::Left);
+        members.map(|member| (member, self.cluster.nodes.iter().find(|n| n.name == member.name)))
+    }
+
+    /// The grade with the most urgent finding, then each other finding on its own line.
+    pub(super) fn headlines(&self, colored: bool) -> String {
+        let mut texts =
+            self.verdict.findings.iter().map(|finding| self.with_connection_flags(&finding.text));
+        let (word, color, first) = match self.verdict.state {
+            Grade::Ok if texts.len() == 0 => ("OK", 32, Some("all is well".to_owned())),
+            Grade::Ok => ("OK", 32, Some("every key is served".to_owned())),
+            Grade::Degraded => ("DEGRADED", 33, texts.next()),
+            Grade::Down => ("DOWN", 31, texts.next()),
+        };
+        let word = if colored { format!("\x1b[1;{color}m{word}\x1b[0m") } else { word.into() };
+        let head = format!("{word}: {}", first.unwrap_or_default());
+        texts.fold(head, |lines, text| lines + "\n* " + &text)
+    }
+
+    /// Appends the connection flags to each command in `advice`, so that it can be pasted as is.
+    fn with_connection_flags(&self, advice: &str) -> String {
+        let part = |(at, text): (usize, &str)| {
+            let is_command = at % 2 == 1 && text.starts_with("piccolo ");
+            [text, if is_command { &self.flags } else { "" }].concat()
+        };
+        advice.split('`').enumerate().map(part).collect::<Vec<_>>().join("`")
+    }
+}

@@ -1,0 +1,71 @@
+//! `piccolo remove`: permanently removes a dead member.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::Args;
+use piccolo_admin_api::FORCE;
+use piccolo_admin_api::status::{MemberState, MemberStatus};
+
+use super::deadline::{Deadline, pause};
+use super::error::CliError;
+use super::{Output, QueryFlags, http, write_json};
+
+/// How often the node is polled until the member is removed.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long to wait for the removal, in seconds; the node needs some 0.1.
+const WAIT_SECONDS: u64 = 5;
+
+/// The flags of `piccolo remove`.
+#[derive(Args, Debug, Clone)]
+pub struct RemoveFlags {
+    /// Name of the dead member
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Remove the member even without a quorum, or while slots wait for its disk
+    ///
+    /// First make sure that the member is not running. If it is only partitioned, both sides may
+    /// serve its slots. It exits when it learns of its removal, and all its keys are lost, even if
+    /// it was on the majority side.
+    #[arg(long)]
+    pub force: bool,
+    /// Any live node; it notifies the others.
+    #[command(flatten)]
+    pub ask: QueryFlags,
+}
+
+/// Asks a node to remove the member, and waits until it has.
+///
+/// # Errors
+///
+/// If the node is unreachable or refuses, if it does not remove the member in time, or if the
+/// output cannot be written.
+pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
+    let RemoveFlags { name, force, ask: QueryFlags { admin, output } } = flags;
+    let members = || http::get::<Vec<MemberStatus>>(admin, "/v1/cluster/members", http::TIMEOUT);
+    let id = members()?.into_iter().find(|member| member.name == *name).map(|member| member.id);
+    let mut path = format!("/v1/cluster/members/{}", http::percent_encoded(name.as_bytes()));
+    if *force {
+        path.extend(["?", FORCE]);
+    }
+    http::delete(admin, &path, http::TIMEOUT)?;
+    let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
+    loop {
+        // Match by id: a new instance may have the name by now.
+        let state = members()?.iter().find(|m| Some(&m.id) == id.as_ref()).map(|m| m.state);
+        match state {
+            None | Some(MemberState::Left) => break,
+            Some(MemberState::Dead | MemberState::Stopped) => {}
+            Some(_) => return Err(CliError::CameBack { name: name.clone() }),
+        }
+        if deadline.remaining().is_none() {
+            return Err(CliError::NotRemoved { name: name.clone(), seconds: WAIT_SECONDS });
+        }
+        pause(POLL_INTERVAL);
+    }
+    match output {
+        Output::Json => write_json(out, &serde_json::json!({ "removed": name })),
+        Output::Table => writeln!(out, "{name} is removed").map_err(CliError::Output),
+    }
+}

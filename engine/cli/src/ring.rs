@@ -1,0 +1,148 @@
+//! `piccolo ring`: the ring as a picture, and each node's share of it.
+
+mod picture;
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
+
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::ring::RingReply;
+use piccolo_admin_api::status::{MemberState, MemberStatus, SlotRangeStatus, Status};
+use piccolo_schema::ids::Slot;
+use serde::Serialize;
+
+use super::error::CliError;
+use super::nodes::Nodes;
+use super::table::Table;
+use super::{Output, QueryFlags, http, terminal, write_json};
+
+pub use picture::{Picture, letter};
+
+/// The width to use if the terminal's is unknown.
+const COLUMNS_DEFAULT: usize = 80;
+
+/// Timeout of the request for each member's key count.
+const KEYS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What `piccolo ring -o json` shows.
+#[derive(Debug, Serialize)]
+struct RingView {
+    #[serde(flatten)]
+    ring: RingReply,
+    slots: Vec<SlotRangeStatus>,
+    nodes: Vec<NodeShare>,
+}
+
+/// One node's part of the ring.
+#[derive(Debug, Serialize)]
+struct NodeShare {
+    name: String,
+    state: MemberState,
+    /// Slots that it should lead.
+    slots_desired: u32,
+    /// Slots that it does lead.
+    slots_led: u32,
+    /// Keys in the slots that it leads; `None` if it does not respond.
+    keys: Option<u64>,
+}
+
+/// Queries a node and draws the ring.
+///
+/// # Errors
+///
+/// If a request fails, or the output cannot be written.
+pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
+    let ring: RingReply = http::get(&flags.admin, "/v1/cluster/ring", http::TIMEOUT)?;
+    let slots: Vec<SlotRangeStatus> = http::get(&flags.admin, "/v1/cluster/slots", http::TIMEOUT)?;
+    let members: Vec<MemberStatus> = http::get(&flags.admin, "/v1/cluster/members", http::TIMEOUT)?;
+    let cluster: ClusterReply = http::get(&flags.admin, "/v1/cluster", http::TIMEOUT)?;
+    let reported =
+        |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
+    let keys = |member: &MemberStatus| keys_of(member).or_else(|| reported(&member.name));
+    let view = RingView { nodes: shares(&ring, &slots, &members, keys), ring, slots };
+    match flags.output {
+        Output::Json => write_json(out, &view),
+        Output::Table => {
+            draw(&view, columns(terminal::supports_ansi()), terminal::is_colored(), out)
+                .map_err(CliError::Output)
+        }
+    }
+}
+
+/// A member's key count, if its admin port is reachable from here. On another machine the same
+/// address may be another node's, so the id must match, and no token is sent.
+fn keys_of(member: &MemberStatus) -> Option<u64> {
+    let status: Status = http::get(&Nodes::at(&member.admin), "/v1/node", KEYS_TIMEOUT).ok()?;
+    (status.id == member.id).then(|| status.keys())
+}
+
+fn shares(
+    ring: &RingReply,
+    slots: &[SlotRangeStatus],
+    members: &[MemberStatus],
+    keys: impl Fn(&MemberStatus) -> Option<u64>,
+) -> Vec<NodeShare> {
+    let mut desired: BTreeMap<&str, u32> = BTreeMap::new();
+    for range in &ring.ranges {
+        if let Some(owner) = range.owners.first() {
+            *desired.entry(owner).or_default() += count(range.first, range.last);
+        }
+    }
+    let mut led: BTreeMap<&str, u32> = BTreeMap::new();
+    for range in slots {
+        if let Some(leader) = &range.leader {
+            *led.entry(leader).or_default() += count(range.first, range.last);
+        }
+    }
+    let share = |member: &MemberStatus| NodeShare {
+        name: member.name.clone(),
+        state: member.state,
+        slots_desired: desired.get(member.name.as_str()).copied().unwrap_or(0),
+        slots_led: led.get(member.name.as_str()).copied().unwrap_or(0),
+        keys: keys(member),
+    };
+    members.iter().map(share).collect()
+}
+
+fn count(first: u16, last: u16) -> u32 {
+    u32::from(last.saturating_sub(first)) + 1
+}
+
+fn draw(
+    view: &RingView,
+    columns: usize,
+    colored: bool,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
+    let nodes: Vec<(&str, MemberState)> =
+        view.nodes.iter().map(|node| (node.name.as_str(), node.state)).collect();
+    let picture = Picture::of(&view.ring.ranges, &view.slots, &nodes);
+    picture.draw(columns, colored, out)?;
+    writeln!(out)?;
+    let mut table = Table::new(&["", "NODE", "STATE", "SHARE", "SLOTS LED", "KEYS"]);
+    for (index, node) in view.nodes.iter().enumerate() {
+        let share = 100.0 * f64::from(node.slots_desired) / f64::from(Slot::COUNT);
+        table.row([
+            letter(index).to_string(),
+            node.name.clone(),
+            node.state.as_str().into(),
+            format!("{share:.2} %"),
+            node.slots_led.to_string(),
+            node.keys.map_or_else(String::new, |keys| keys.to_string()),
+        ]);
+    }
+    table.write(out)
+}
+
+/// Columns of the terminal. One whose size was never set reports 0.
+fn columns(terminal: bool) -> usize {
+    let reported = || {
+        let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+        (size.ws_col > 0).then_some(usize::from(size.ws_col))
+    };
+    if terminal { reported().unwrap_or(COLUMNS_DEFAULT) } else { COLUMNS_DEFAULT }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+//! `piccolo status`: the cluster's health on one screen.
+
+use std::io::Write;
+
+use clap::Args;
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
+use piccolo_admin_api::verdict::Grade;
+use piccolo_program::text::escaped;
+use piccolo_schema::ids::Slot;
+
+use super::error::CliError;
+use super::moves::describe_progress;
+use super::overview::ClusterOverview;
+use super::table::Table;
+use super::units::bytes;
+use super::{Output, QueryFlags, write_json};
+
+/// The flags of `piccolo status`.
+#[derive(Args, Debug, Clone)]
+pub struct StatusFlags {
+    /// Any node; each reports on the whole cluster.
+    #[command(flatten)]
+    pub ask: QueryFlags,
+    /// Exit with 0 for OK, 3 for DEGRADED, 4 for DOWN (1 if the query fails)
+    #[arg(long)]
+    pub check: bool,
+}
+
+/// Queries a node, prints the status, and returns the exit code.
+///
+/// # Errors
+///
+/// If a request fails, or the output cannot be written.
+pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8, CliError> {
+    let overview = ClusterOverview::fetch(&flags.ask)?;
+    let written = match flags.ask.output {
+        Output::Json => write_json(out, &overview),
+        Output::Table => draw(&overview, colored, out).map_err(CliError::Output),
+    };
+    // A closed pipe must not hide the exit code of `--check`.
+    match overview.verdict.state {
+        Grade::Degraded if flags.check => Ok(3),
+        Grade::Down if flags.check => Ok(4),
+        _ => written.map(|()| 0),
+    }
+}
+
+fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::io::Result<()> {
+    let cluster = &overview.cluster;
+    writeln!(out, "{}\n", overview.headlines(colored))?;
+    let id = cluster.cluster.as_deref().unwrap_or("none yet");
+    writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
+    writeln!(out, "members  {}", states(cluster))?;
+    writeln!(out, "slots    {} of {} led", cluster.slots_served(), Slot::COUNT)?;
+    if cluster.cluster.is_some() {
+        writeln!(out, "replicas {} configured", cluster.copies)?;
+    }
+    if let Some(disk) = &cluster.disk {
+        let (log, free) = (bytes(disk.log_bytes), bytes(disk.free_bytes));
+        writeln!(out, "disk     {log} of WAL in {}, {free} free", escaped(&disk.directory))?;
+    }
+    writeln!(out, "moves    {}\n", describe_progress(&cluster.moves))?;
+    let mut table = Table::new(&["NODE", "STATE", "READY", "SLOTS LED", "KEYS", "MEMORY", "LIMIT"]);
+    for (member, node) in overview.nodes() {
+        table.row(row(member, node));
+    }
+    table.write(out)?;
+    draw_databases(&cluster.nodes, out)
+}
+
+/// Draws the single-slot databases, each of which has to fit into one node.
+fn draw_databases(nodes: &[NodeHealth], out: &mut dyn Write) -> std::io::Result<()> {
+    let mut led: Vec<_> =
+        nodes.iter().flat_map(|node| node.databases.iter().map(|led| (led, &node.name))).collect();
+    if led.is_empty() {
+        return Ok(());
+    }
+    led.sort_by_key(|(database, _)| database.number);
+    let mut table = Table::new(&["DATABASE", "LEADER", "KEYS", "MEMORY", "ROOM LEFT"]);
+    for (database, leader) in led {
+        table.row([
+            database.number.to_string(),
+            leader.clone(),
+            database.keys.to_string(),
+            bytes(database.bytes),
+            database.room_bytes.map_or_else(|| "no limit".into(), bytes),
+        ]);
+    }
+    writeln!(out)?;
+    table.write(out)
+}
+
+fn row(member: &MemberStatus, node: Option<&NodeHealth>) -> [String; 7] {
+    let cell = |format_cell: fn(&NodeHealth) -> String| node.map_or_else(String::new, format_cell);
+    let limit = |node: &NodeHealth| match node.memory_limit_bytes {
+        0 => String::new(),
+        limit => bytes(limit),
+    };
+    [
+        member.name.clone(),
+        member.state.as_str().into(),
+        cell(|node| if node.ready { "yes" } else { "no" }.into()),
+        cell(|node| node.slots_led.to_string()),
+        cell(|node| node.keys.to_string()),
+        cell(|node| bytes(node.memory_used_bytes)),
+        cell(limit),
+    ]
+}
+
+fn states(cluster: &ClusterReply) -> String {
+    let count = |state: &MemberState| cluster.members.get(state.as_str()).copied().unwrap_or(0);
+    let present = MemberState::ALL.iter().filter(|state| count(state) > 0);
+    let counts: Vec<String> = present.map(|s| format!("{} {}", count(s), s.as_str())).collect();
+    counts.join(", ")
+}

@@ -1,0 +1,53 @@
+//! Terminal capabilities of stdout, and yes/no prompts.
+
+use std::io::{BufRead, IsTerminal, Write};
+
+use super::Output;
+use super::error::CliError;
+
+/// Whether stdout understands ANSI escape sequences.
+pub fn supports_ansi() -> bool {
+    std::io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+}
+
+/// Whether to use colors on stdout (source: no-color.org).
+pub fn is_colored() -> bool {
+    supports_ansi() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+/// Whether a user can see a prompt and type the answer.
+pub(super) fn is_interactive(output: Output) -> bool {
+    output == Output::Table && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+}
+
+/// Prompts with `question`. Any answer but yes is [`CliError::SaidNo`].
+pub(super) fn confirm(
+    question: &str,
+    input: &mut dyn BufRead,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    write!(out, "{question} [y/N] ").and_then(|()| out.flush()).map_err(CliError::Output)?;
+    let mut answer = String::new();
+    let read = input.read_line(&mut answer);
+    let yes = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
+    if read.is_ok() && yes { Ok(()) } else { Err(CliError::SaidNo) }
+}
+
+/// Whether the process with this `/proc/PID/stat` is in the foreground, or has no controlling
+/// terminal (source: `pgrp` and `tpgid` in proc_pid_stat(5)).
+pub fn may_read_terminal(stat: &str) -> bool {
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
+    matches!(fields[..], [_, _, group, _, _, foreground, ..] if [group, "-1"].contains(&foreground))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_background_job_does_not_read_the_terminal() {
+        let stat = |foreground| format!("70 (pic) colo) S 60 70 60 34816 {foreground} 4194304");
+        assert_eq!([70, -1, 60].map(|group| may_read_terminal(&stat(group))), [true, true, false]);
+    }
+}

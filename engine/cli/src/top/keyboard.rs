@@ -1,0 +1,80 @@
+//! Detects the key `q` for `piccolo top`, without waiting for Enter.
+
+use std::io::stdin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Duration;
+
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+
+use crate::deadline::pause;
+use crate::terminal::may_read_terminal;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Turns line editing and echo off, until this is dropped or a signal terminates the program.
+pub(super) struct Keyboard {
+    /// The terminal's original settings.
+    saved: Termios,
+    quit: Receiver<()>,
+}
+
+impl Keyboard {
+    /// `None` unless standard input is a terminal that this process has in the foreground.
+    pub(super) fn open() -> Option<Self> {
+        if !is_foreground() {
+            return None;
+        }
+        let (saved, signal) = (tcgetattr(stdin()).ok()?, Arc::new(AtomicUsize::new(0)));
+        let (sender, quit) = sync_channel(1);
+        let (restored, caught) = (saved.clone(), Arc::clone(&signal));
+        let watch = move || {
+            while caught.load(Relaxed) == 0 {
+                if typed_quit() {
+                    sender.try_send(()).unwrap_or_default();
+                }
+                pause(POLL_INTERVAL);
+            }
+            configure(&restored);
+            signal_hook::low_level::emulate_default_handler(caught.load(Relaxed) as i32)
+        };
+        std::thread::Builder::new().name("keyboard".into()).spawn(watch).ok()?;
+        for number in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
+            signal_hook::flag::register_usize(number, Arc::clone(&signal), number as usize).ok()?;
+        }
+        let mut unbuffered = saved.clone();
+        unbuffered.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+        configure(&unbuffered).then(|| Self { saved, quit })
+    }
+
+    /// Waits up to `duration`. Returns whether the user has pressed `q`.
+    pub(super) fn quits_within(&self, duration: Duration) -> bool {
+        self.quit.recv_timeout(duration).is_ok()
+    }
+}
+
+impl Drop for Keyboard {
+    fn drop(&mut self) {
+        configure(&self.saved);
+    }
+}
+
+fn typed_quit() -> bool {
+    let mut keys = [0; 64];
+    rustix::io::ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > 0)
+        && is_foreground()
+        && rustix::io::read(stdin(), &mut keys[..])
+            .is_ok_and(|read| keys[..read].iter().any(|key| key.eq_ignore_ascii_case(&b'q')))
+}
+
+/// A background job that reads or configures its terminal is stopped.
+fn is_foreground() -> bool {
+    std::fs::read_to_string("/proc/self/stat").is_ok_and(|stat| may_read_terminal(&stat))
+}
+
+/// Applies the terminal settings, and returns whether that succeeded.
+fn configure(settings: &Termios) -> bool {
+    is_foreground() && tcsetattr(stdin(), OptionalActions::Now, settings).is_ok()
+}

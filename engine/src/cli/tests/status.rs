@@ -1,0 +1,290 @@
+use piccolo_admin_api::Status;
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::status::{
+    BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MovesHealth, WholeDatabase,
+};
+use piccolo_cli::Output;
+use piccolo_cli::status::{StatusFlags, run};
+
+use super::{healthy, node, query_flags};
+
+/// The exit code and the text.
+fn run_status(status: Status, output: Output, check: bool, colored: bool) -> (u8, String) {
+    let (address, _handle, _requests) = node(status);
+    let mut out = Vec::new();
+    let code = run(&StatusFlags { ask: query_flags(&address, output), check }, colored, &mut out);
+    (code.unwrap(), String::from_utf8(out).unwrap().replace(&address, "ADDR"))
+}
+
+fn status_text(status: Status) -> String {
+    let (code, text) = run_status(status, Output::Table, false, false);
+    assert_eq!(code, 0, "without --check");
+    text
+}
+
+#[test]
+fn each_state_has_its_word_and_its_exit_code() {
+    let check = |change: fn(&mut Status), code, beginning: &str| {
+        let mut status = healthy();
+        change(&mut status);
+        let (got, text) = run_status(status, Output::Table, true, false);
+        assert!(got == code && text.starts_with(beginning), "{got} {text}");
+    };
+    check(|s| s.moves_paused = true, 0, "OK: every key is served\n* rebalancing is paused");
+    check(|s| s.nodes[1].memory_limit_bytes = 3 << 20, 3, "DEGRADED: ben uses 100 %");
+    let cache =
+        |s: &mut Status| (s.nodes[1].memory_limit_bytes, s.nodes[1].evicts) = (3 << 20, true);
+    check(cache, 0, "OK: all is well\n\n");
+    let crowded = |s: &mut Status| {
+        let full = WholeDatabase { number: 16, keys: 1, bytes: 80, room_bytes: Some(0) };
+        (s.nodes[1].databases, s.nodes[1].evicts) = (vec![full], true);
+    };
+    check(crowded, 3, "DEGRADED: database 16 uses 100 %");
+    let alone = |s: &mut Status| {
+        s.members.remove(0);
+        s.nodes[1].slots_short_of_copies = 16384;
+    };
+    check(alone, 0, "OK: every key is served\n* a single node without --data-dir");
+    let last = |s: &mut Status| {
+        s.members.remove(0);
+        s.nodes.remove(0);
+        s.nodes[0].slots_short_of_copies = 16384;
+        s.founding = Some(BootstrapStatus { expected: 3, found: Vec::new() });
+    };
+    check(
+        last,
+        3,
+        "DEGRADED: 16384 slots have fewer live replicas than the 2 configured: only 1 node",
+    );
+    check(|s| s.nodes[1].disk_trouble = Some(DiskState::Full), 3, "DEGRADED: the disk of ben is f");
+    check(|s| s.nodes[1].loading = true, 3, "DEGRADED: ben is replaying its WAL");
+    check(|s| (s.nodes[0].loading, s.slots[0].leader) = (true, None), 4, "DOWN: keys are still");
+    check(|s| s.slots[0].leader = None, 4, "DOWN: 16384 slots have no leader");
+    check(|s| s.cluster = None, 4, "DOWN: anna has found no cluster: start");
+    check(|s| (s.cluster, s.members) = (None, Vec::new()), 4, "DOWN: anna is starting: wait\n\n");
+    let founding = |s: &mut Status| {
+        (s.cluster, s.founding) =
+            (None, Some(BootstrapStatus { expected: 3, found: vec!["ben".into()] }));
+    };
+    check(
+        founding,
+        4,
+        "DOWN: anna has found no cluster: bootstrap needs 3 nodes (--expect), and it sees ben;",
+    );
+}
+
+#[test]
+fn a_few_migrating_slots_are_not_degraded() {
+    for (short, left, beginning) in [(3, 5000, "OK"), (3, 0, "DEGRADED"), (5000, 5000, "DEGRADED")]
+    {
+        let mut status = healthy();
+        (status.nodes[0].slots_short_of_copies, status.nodes[0].moves.slots_left) = (short, left);
+        assert!(status_text(status).starts_with(beginning), "{short} short, {left} left");
+    }
+}
+
+#[test]
+fn on_a_terminal_the_state_has_a_color() {
+    let (_, text) = run_status(healthy(), Output::Table, false, true);
+    assert!(text.starts_with("\x1b[1;32mOK\x1b[0m: all is well\n"), "{text}");
+}
+
+#[test]
+fn a_cluster_that_is_well_fits_on_one_screen() {
+    assert_eq!(
+        status_text(healthy()),
+        "OK: all is well\n\n\
+         cluster  c1, as anna sees it\n\
+         members  2 alive\n\
+         slots    16384 of 16384 led\n\
+         replicas 2 configured\n\
+         moves    none in progress\n\n\
+         NODE  STATE  READY  SLOTS LED  KEYS  MEMORY   LIMIT\n\
+         anna  alive  yes    8192       10    3.0 MiB  -\n\
+         ben   alive  yes    8192       10    3.0 MiB  -\n"
+    );
+    let (_, json) = run_status(healthy(), Output::Json, false, true);
+    assert!(json.contains(r#""state": "OK""#), "{json}");
+    let reply: ClusterReply = serde_json::from_str(&json).unwrap();
+    assert_eq!(reply, ClusterReply::of(&healthy()));
+}
+
+#[test]
+fn a_lost_majority_comes_first_and_says_what_to_do() {
+    let mut lost = healthy();
+    lost.members[1].state = MemberState::Dead;
+    lost.nodes.truncate(1);
+    let anna = &mut lost.nodes[0];
+    (anna.slots_led, anna.slots_without_majority, anna.ready) = (0, 16384, false);
+    (lost.ready, lost.not_ready_because) = (false, Some("members have changed".into()));
+    let text = status_text(lost);
+    let lines: Vec<&str> = text.lines().collect();
+    assert!(lines[0].starts_with("DOWN: 16384 slots have no quorum"), "{text}");
+    assert!(lines[0].contains(": start ben again under its name; only if"), "{text}");
+    assert!(lines[0].ends_with("see `piccolo recover --admin ADDR`"), "{text}");
+    assert_eq!(lines[1], "", "that nobody is ready is no news");
+    assert!(text.contains("\nmembers  1 alive, 1 dead\nslots    0 of 16384 led\n"), "{text}");
+    assert!(text.ends_with("\nben   dead   -      -          -     -        -\n"), "{text}");
+}
+
+#[test]
+fn the_command_that_removes_a_dead_node_can_be_pasted() {
+    let mut status = healthy();
+    (status.members[1].state, status.slots[0].leader) = (MemberState::Dead, Some("anna".into()));
+    let text = status_text(status);
+    assert!(text.contains(", or remove it with `piccolo remove ben --admin ADDR`\n"), "{text}");
+}
+
+#[test]
+fn after_an_outage_slots_wait_for_members_by_name_or_only_for_a_moment() {
+    let mut back = healthy();
+    let state = DiskState::Well;
+    back.disk = Some(DiskStatus { directory: "d".into(), state, log_bytes: 1, free_bytes: 1 });
+    (back.nodes[0].slots_without_majority, back.nodes[0].keys_without_majority) = (16384, 1);
+    let text = status_text(back.clone());
+    assert!(text.starts_with("DOWN: 16384 slots are not served yet: all members are up"), "{text}");
+    back.members[1].state = MemberState::Dead;
+    let text = status_text(back);
+    let waits =
+        "DOWN: 16384 slots wait for ben, which may have later writes than the 1 key on live";
+    assert!(text.starts_with(waits), "{text}");
+}
+
+#[test]
+fn a_dead_node_with_the_only_replicas_has_one_remedy() {
+    let mut cache = Status { copies: 1, ..healthy() };
+    cache.members[1].state = MemberState::Dead;
+    cache.nodes.truncate(1);
+    let text = status_text(cache);
+    assert!(text.contains("`piccolo recover") && !text.contains("piccolo remove"), "{text}");
+}
+
+#[test]
+fn a_node_that_misses_most_others_may_be_the_one_that_is_cut_off() {
+    let mut cut = healthy();
+    cut.members[1].state = MemberState::Suspect;
+    cut.members.push(cut.members[1].clone());
+    cut.members[2].name = "cleo".into();
+    cut.nodes[0].slots_without_majority = 16384;
+    let text = status_text(cut);
+    let advice = "their names (if they are running, this node is partitioned: query them instead)";
+    assert!(text.contains(advice), "{text}");
+}
+
+#[test]
+fn slots_whose_nodes_are_back_come_by_themselves() {
+    let mut back = healthy();
+    (back.nodes[0].slots_led, back.nodes[0].slots_without_majority) = (0, 8192);
+    let text = status_text(back);
+    assert!(text.contains("keys fail: service resumes within about 15 s if all nodes"), "{text}");
+    assert!(!text.contains("recover"), "{text}");
+}
+
+#[test]
+fn a_stopped_member_is_expected_back() {
+    let mut restarting = healthy();
+    restarting.members[1].state = MemberState::Stopped;
+    restarting.nodes.truncate(1);
+    restarting.slots[0].leader = Some("anna".into());
+    (restarting.nodes[0].slots_led, restarting.nodes[0].slots_short_of_copies) = (16384, 16384);
+    let text = status_text(restarting);
+    assert!(text.starts_with("DEGRADED: ben is stopped: start it again\n"), "{text}");
+    let awaited = "than the 2 configured: more are created once ben is back, or others join\n";
+    assert!(text.contains(awaited), "{text}");
+    assert!(text.contains("\nmembers  1 alive, 1 stopped\n"), "{text}");
+    assert!(text.ends_with("\nben   stopped  -      -          -     -        -\n"), "{text}");
+}
+
+#[test]
+fn missing_replicas_name_the_members_that_may_come_back() {
+    for (state, advice) in [
+        (MemberState::Stopped, "more are created once cleo is back, or after"),
+        (MemberState::Left, "the membership has just changed"),
+    ] {
+        let mut status = healthy();
+        let mut third = status.members[1].clone();
+        (third.name, third.state) = ("cleo".into(), state);
+        status.members.push(third);
+        status.nodes[0].slots_short_of_copies = 5000;
+        let text = status_text(status);
+        assert!(text.contains(advice), "{text}");
+    }
+}
+
+#[test]
+fn a_node_without_a_cluster_shows_no_replica_count() {
+    let text = status_text(Status { cluster: None, ..healthy() });
+    assert!(!text.contains("configured"), "{text}");
+}
+
+/// Its last report is stale, since its slots may have failed over: no slot may count twice.
+#[test]
+fn the_report_of_an_unresponsive_node_is_not_counted() {
+    let mut silent = healthy();
+    silent.members[1].state = MemberState::Suspect;
+    silent.nodes[0].slots_led = 16384;
+    let text = status_text(silent);
+    assert!(text.starts_with("DEGRADED: ben does not answer: failure detection"), "{text}");
+    assert!(text.contains("\nslots    16384 of 16384 led\n"), "{text}");
+    assert!(text.ends_with("\nben   suspect  -      -          -     -        -\n"), "{text}");
+}
+
+#[test]
+fn migrations_replicas_and_memory_are_shown_in_numbers() {
+    let mut busy = healthy();
+    (busy.copies, busy.moves_paused) = (3, true);
+    let ben = &mut busy.nodes[1];
+    ben.moves =
+        MovesHealth { slots_left: 30, slots_done: 10, bytes_done: 5 << 20, seconds_left: Some(61) };
+    (ben.memory_limit_bytes, ben.slots_short_of_copies) = (3 << 20, 1);
+    let text = status_text(busy.clone());
+    for line in [
+        "* 1 slot has fewer live replicas than the 3 configured: only 2 nodes are available; \
+         add a node, or lower --replicas",
+        "* rebalancing is paused until `piccolo moves resume --admin ADDR`",
+        "DEGRADED: ben uses 100 % of its --max-memory, and refuses writes at 100: raise it, delete \
+         keys, or set --evict",
+        "moves    10 of 40 slots moved, 5.0 MiB sent; paused (`piccolo moves resume`)",
+    ] {
+        assert!(text.lines().any(|other| other == line), "no {line:?} in {text}");
+    }
+    let text = status_text(Status { moves_paused: false, ..busy });
+    assert!(text.contains("5.0 MiB sent, about 1 min 1 s left\n"), "{text}");
+}
+
+#[test]
+fn one_replica_that_is_still_being_copied_is_degraded() {
+    let mut status = healthy();
+    let anna = &mut status.nodes[0];
+    (anna.slots_short_of_copies, anna.slots_under_replicated, anna.moves.slots_left) = (1, 1, 1);
+    let text = status_text(status);
+    assert!(text.starts_with("DEGRADED: 1 slot has fewer live replicas"), "{text}");
+}
+
+/// Most slots had their only replica on the dead node, and no live node counts those.
+#[test]
+fn all_slots_that_are_not_served_are_counted() {
+    for state in [MemberState::Suspect, MemberState::Dead] {
+        let mut status = healthy();
+        status.members[1].state = state;
+        status.slots[0].last = 12_999;
+        (status.nodes[0].slots_led, status.nodes[0].slots_without_majority) = (2600, 41);
+        let text = status_text(status);
+        assert!(text.starts_with("DOWN: 13784 slots have no quorum"), "{text}");
+        assert!(text.contains("\nslots    2600 of 16384 led\n"), "{text}");
+    }
+}
+
+#[test]
+fn a_link_that_is_down_is_named_and_no_restart_is_advised() {
+    let mut status = healthy();
+    status.unreachable = vec!["ben".into()];
+    let text = status_text(status.clone());
+    assert!(text.starts_with("DOWN: 8192 slots have no leader"), "{text}");
+    status.links_down =
+        vec![LinkDown { from: "anna".into(), to: "ben".into(), tcp: true, udp: false }];
+    let text = status_text(status);
+    assert!(text.starts_with("DOWN: anna cannot serve 8192 slots until the links"), "{text}");
+    assert!(text.contains("a link is down between running nodes: anna to ben (TCP);"), "{text}");
+    assert!(!text.contains("start ") && !text.contains("wait"), "{text}");
+}
