@@ -1,34 +1,21 @@
 //! Client connections: parsing commands, forwarding them, and keeping replies in order.
 //!
-//! Commands are [read] into a batch. Commands on the fast path are [run](dispatch) at once. Any
+//! Commands are [parsed](parse) into a batch. Commands on the fast path are [run](dispatch) at once. Any
 //! other command reserves a position in the [reply order](reply_order), is [forwarded](forwarding)
 //! to the leader of its slot, and has its reply [delivered](delivery) when the answer arrives.
 
+pub(crate) mod backpressure;
 pub(crate) mod batch;
-pub(crate) mod budget;
 pub(crate) mod connection;
 mod cork;
 mod delivery;
 pub(crate) mod dispatch;
-mod fetches;
 mod forwarding;
-mod input_limiter;
 pub(crate) mod invocation;
-mod long_replies;
-mod mixed_versions;
-pub(crate) mod moved;
-mod multi;
 mod native;
-pub(crate) mod pause;
-mod read;
+mod parse;
 mod reply_order;
-mod requests;
-mod scripts;
-pub(crate) mod select;
 pub(crate) mod session;
-mod slow_clients;
-pub(crate) mod sweeps;
-mod task_queue;
 mod task_runner;
 pub(crate) mod topology;
 
@@ -42,15 +29,15 @@ use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::SharedCounters;
-use budget::Budget;
+use backpressure::budget::Budget;
+use backpressure::input_limiter::InputLimiter;
+use backpressure::pause::ClientPause;
 use connection::Connections;
 use cork::Corks;
-use fetches::Fetches;
-use input_limiter::InputLimiter;
-use pause::ClientPause;
-use requests::Requests;
+use forwarding::fetches::Fetches;
+use forwarding::requests::Requests;
 use session::{NewClient, Pause, Session};
-use task_queue::TaskQueue;
+use task_runner::queue::TaskQueue;
 
 /// Bytes of input that are buffered for a waiting client, unless a single command is longer.
 const INPUT_BYTES_WAITING_MAX: usize = 1 << 20;

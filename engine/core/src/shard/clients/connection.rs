@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use piccolo_schema::time::Moment;
 
-use super::budget::{Budget, COUNTED_BYTES_MIN, Charge};
+use super::backpressure::budget::{Budget, COUNTED_BYTES_MIN, Charge};
 use super::session::{Pause, Session};
 use crate::shard::context::slowlog::LoggedCommand;
 use crate::shard::peers::offers::AHEAD_BYTES_MAX;

@@ -1,6 +1,12 @@
 //! Dispatches parsed commands: to the fast path, the MULTI queue, one slot, several slots, or the
 //! server commands.
 
+pub(crate) mod moved;
+mod multi;
+mod scripts;
+pub(crate) mod select;
+pub(crate) mod sweeps;
+
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 
@@ -17,9 +23,7 @@ use super::Clients;
 use super::batch::{Item, Rejection};
 use super::connection::Connection;
 use super::invocation::{DispatchResult, Invocation};
-use super::moved::command_routing_error;
 use super::session::ListenerKind;
-use super::sweeps::{sweep_kind, swept_slots};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
@@ -32,6 +36,8 @@ use crate::shard::task::{
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::stats::calls::CallResult;
+use moved::command_routing_error;
+use sweeps::{sweep_kind, swept_slots};
 
 impl Clients {
     /// Executes commands as long as each can take the fast path, in this shard or in an idle

@@ -1,6 +1,11 @@
 //! Forwards commands to the leader of their slot: this shard, a sibling or a peer. A command is
 //! retried after a redirect, and after a node failure if that is safe.
 
+pub(super) mod fetches;
+mod long_replies;
+mod mixed_versions;
+pub(super) mod requests;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +20,6 @@ use piccolo_store::LONG_VALUE_BYTES_MIN;
 
 use super::Clients;
 use super::reply_order::{ReplyState, ReplyTo, SentCommand};
-use super::requests::{LeaderWait, PendingRequest, RETRY, RequestPaths};
 use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -26,6 +30,7 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KEY_COUNT_WAIT, KeyCounts, SlotRequest};
 use crate::shard::transport::ConnectionId;
+use requests::{LeaderWait, PendingRequest, RETRY, RequestPaths};
 
 impl Clients {
     pub(crate) fn set_leader_wait(&mut self, wait: Duration) {

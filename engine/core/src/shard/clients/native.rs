@@ -4,8 +4,8 @@
 //! is converted back to the native encoding here.
 
 mod answer;
+mod fast_path;
 mod frames;
-mod get;
 mod polls;
 mod replies;
 mod requests;

@@ -1,6 +1,8 @@
 //! Runs [tasks](crate::shard::task), which build a reply from several answers: starts them, passes
 //! them answers, and delivers their replies.
 
+pub(super) mod queue;
+
 use super::Clients;
 use super::reply_order::{ReplyState, ReplyTo};
 use crate::shard::context::Context;

@@ -7,7 +7,7 @@ use piccolo_schema::time::Moment;
 
 use super::client_list::own_line;
 use super::dispatch::ServerCall;
-use crate::shard::clients::pause::PAUSE_MILLIS_MAX;
+use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::session::{ReplyMode, is_valid_name};
 use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
 use crate::shard::task::ReplyFormat;

@@ -9,7 +9,7 @@ use piccolo_schema::key_slot::slot_of;
 use super::dispatch::ServerCall;
 use super::info;
 use super::topology::Listing;
-use crate::shard::clients::moved::redis_address;
+use crate::shard::clients::dispatch::moved::redis_address;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::clients::topology::{LedRange, led_ranges};
 use crate::shard::context::members::{Members, NodeView};

@@ -6,7 +6,7 @@ use piccolo_schema::database::Database;
 
 use super::{ServerCommands, info};
 use crate::shard::clients::Clients;
-use crate::shard::clients::select::selectable_database;
+use crate::shard::clients::dispatch::select::selectable_database;
 use crate::shard::clients::session::ReplyMode;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;

@@ -8,7 +8,7 @@ use super::cluster::DISABLED;
 use super::dispatch::ServerCall;
 use super::info::InfoInput;
 use super::{config, info, latency, persistence};
-use crate::shard::clients::select::selectable_database;
+use crate::shard::clients::dispatch::select::selectable_database;
 use crate::shard::clients::session::ListenerKind;
 /// Clients and health checks recognize the error code and retry.
 const LOADING: &str = "LOADING this node has not joined a cluster yet";

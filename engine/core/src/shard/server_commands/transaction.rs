@@ -10,10 +10,10 @@ use piccolo_schema::key_slot::slot_of;
 
 use super::dispatch::ServerCall;
 use super::info;
-use crate::shard::clients::budget::QUEUE_OUT_OF_MEMORY;
-use crate::shard::clients::moved::{CROSS_SLOT, routing_error};
+use crate::shard::clients::backpressure::budget::QUEUE_OUT_OF_MEMORY;
+use crate::shard::clients::dispatch::moved::{CROSS_SLOT, routing_error};
+use crate::shard::clients::dispatch::sweeps::{sweep_kind, swept_slots};
 use crate::shard::clients::session::{ListenerKind, Pause};
-use crate::shard::clients::sweeps::{sweep_kind, swept_slots};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::task;
 use crate::shard::task::{

@@ -10,7 +10,7 @@ use piccolo_schema::limits::{
 use piccolo_schema::watch::Poll;
 use piccolo_schema::{framing, kv};
 
-use super::get::PREFETCH_FRAME_BYTES_MIN;
+use super::fast_path::PREFETCH_FRAME_BYTES_MIN;
 use crate::shard::clients::Clients;
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::is_valid_name;

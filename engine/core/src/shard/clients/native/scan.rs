@@ -5,7 +5,7 @@ use piccolo_schema::kv::Scan;
 use super::answer::AnswerKind;
 use super::state::PendingFormat;
 use crate::shard::clients::Clients;
-use crate::shard::clients::sweeps::scan_page;
+use crate::shard::clients::dispatch::sweeps::scan_page;
 use crate::shard::context::Context;
 use crate::shard::task;
 use crate::shard::task::Task;

@@ -24,13 +24,13 @@ const CANDIDATES_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     /// Sizes of the replies being fetched, by request id.
-    pub(super) fetching: BTreeMap<u64, usize>,
+    pub(crate) fetching: BTreeMap<u64, usize>,
     /// The clients whose fetch has not started, by request id, which is the order of starting.
-    pub(super) wanted: BTreeMap<u64, ConnectionId>,
+    pub(crate) wanted: BTreeMap<u64, ConnectionId>,
     /// Since when the first waiting fetch has not fit.
-    pub(super) waits_since: Option<Moment>,
+    pub(crate) waits_since: Option<Moment>,
     /// Clients whose next long reply may be due.
-    pub(super) due: Vec<ConnectionId>,
+    pub(crate) due: Vec<ConnectionId>,
 }
 
 impl Fetches {
@@ -40,7 +40,7 @@ impl Fetches {
     }
 
     /// The request ids and clients of the first waiting fetches.
-    pub(super) fn first_wanted(&self) -> Vec<(u64, ConnectionId)> {
+    pub(crate) fn first_wanted(&self) -> Vec<(u64, ConnectionId)> {
         self.wanted
             .iter()
             .take(CANDIDATES_MAX)
@@ -51,14 +51,14 @@ impl Fetches {
     /// Whether a reply of `bytes` may be fetched with `available` bytes left in the clients'
     /// budget. Exceeding the budget would disconnect a client that may be reading as fast as it
     /// can.
-    pub(super) fn can_fetch(&self, bytes: usize, available: usize) -> bool {
+    pub(crate) fn can_fetch(&self, bytes: usize, available: usize) -> bool {
         let fetching: usize = self.fetching.values().sum();
         let alone = fetching == 0 && bytes <= available;
         alone || fetching + bytes <= FETCHING_BYTES_MAX.min(available / 2)
     }
 
     /// Records that the first fetch must wait. Returns whether it has waited long enough.
-    pub(super) fn is_overdue(&mut self, now: Moment) -> bool {
+    pub(crate) fn is_overdue(&mut self, now: Moment) -> bool {
         let since = *self.waits_since.get_or_insert(now);
         self.fetching.is_empty() && now.since(since) >= FETCH_WAIT_MAX
     }
@@ -82,7 +82,7 @@ impl IncomingReply {
     }
 
     /// Appends the next chunk, and returns the reply once it is complete.
-    pub(super) fn add_chunk(&mut self, chunk: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn add_chunk(&mut self, chunk: &[u8]) -> Option<Vec<u8>> {
         let remaining = self.bytes.min(BODY_BYTES_MAX).saturating_sub(self.received.len());
         self.received.reserve_exact(remaining.max(chunk.len()));
         self.received.extend_from_slice(chunk);

@@ -14,10 +14,10 @@ use piccolo_command::{ScriptCommand, ScriptGivenBy};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 
-use super::Clients;
-use super::invocation::{DispatchResult, Invocation};
 use super::moved::CROSS_SLOT;
-use super::session::ListenerKind;
+use crate::shard::clients::Clients;
+use crate::shard::clients::invocation::{DispatchResult, Invocation};
+use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
@@ -28,7 +28,7 @@ const UNKNOWN: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 impl Clients {
     /// Dispatches EVAL, EVALSHA and their read-only variants.
-    pub(super) fn dispatch_script(
+    pub(crate) fn dispatch_script(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -166,7 +166,7 @@ impl Clients {
     }
 
     /// SCRIPT. Inside a transaction no slot is queried, because that would break its atomicity.
-    pub(super) fn dispatch_script_command(
+    pub(crate) fn dispatch_script_command(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,

@@ -3,8 +3,8 @@
 use piccolo_command::databases;
 use piccolo_schema::database::Database;
 
-use super::Clients;
-use super::session::{ListenerKind, Pause};
+use crate::shard::clients::Clients;
+use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::context::Context;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::transport::ConnectionId;

@@ -3,7 +3,7 @@
 use piccolo_command::{Command, Place, SessionCommand};
 use piccolo_schema::time::Moment;
 
-use super::session::{Pause, Session};
+use crate::shard::clients::session::{Pause, Session};
 
 /// Maximum pause in milliseconds: one hour, so that a pause from a typo ends by itself.
 pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
@@ -18,7 +18,7 @@ pub(crate) struct ClientPause {
 
 impl ClientPause {
     /// A pause that covers both the requested pause and the active one.
-    pub(super) fn merged(old: Option<Self>, until: Moment, all: bool) -> Self {
+    pub(crate) fn merged(old: Option<Self>, until: Moment, all: bool) -> Self {
         let old = old.unwrap_or(Self { until, all });
         Self { until: old.until.max(until), all: old.all || all }
     }
@@ -29,7 +29,7 @@ impl ClientPause {
 
     /// Whether a client's command must wait. If it is the `first` unexecuted command, the session
     /// is paused, so later commands wait too. An invalid command is refused without waiting.
-    pub(super) fn blocks_command<E>(
+    pub(crate) fn blocks_command<E>(
         self,
         command: &Result<&'static Command, E>,
         session: &mut Session,
@@ -43,7 +43,7 @@ impl ClientPause {
     }
 
     /// Whether a native client's request must wait. If so, the session is paused.
-    pub(super) fn blocks_request(self, write: bool, session: &mut Session) -> bool {
+    pub(crate) fn blocks_request(self, write: bool, session: &mut Session) -> bool {
         let waits = self.all || write;
         if waits {
             session.pause = Pause::UntilUnpaused;

@@ -7,11 +7,11 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::{Fetch, Offer};
 use piccolo_schema::time::Moment;
 
-use super::Clients;
-use super::connection::Connection;
 use super::fetches::IncomingReply;
-use super::reply_order::ReplyTo;
 use super::requests::PendingRequest;
+use crate::shard::clients::Clients;
+use crate::shard::clients::connection::Connection;
+use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::DEADLINE;
@@ -120,7 +120,7 @@ impl Clients {
     }
 
     /// Tells a peer to drop its reply to a request, if it has offered one.
-    pub(super) fn decline_offer(&mut self, env: &mut ShardEnv, id: u64) {
+    pub(crate) fn decline_offer(&mut self, env: &mut ShardEnv, id: u64) {
         let request = self.requests.get(id).filter(|request| request.incoming.is_some());
         if let Some((node, lane)) = request.and_then(PendingRequest::link) {
             env.peers.send_fetch(node, lane, Fetch { id, wanted: false });
@@ -128,7 +128,7 @@ impl Clients {
     }
 
     /// Cancels a request whose reply is no longer needed, and declines any offer of that reply.
-    pub(super) fn cancel_request(&mut self, env: &mut ShardEnv, id: u64) -> Option<PendingRequest> {
+    pub(crate) fn cancel_request(&mut self, env: &mut ShardEnv, id: u64) -> Option<PendingRequest> {
         self.decline_offer(env, id);
         self.requests.remove(id)
     }

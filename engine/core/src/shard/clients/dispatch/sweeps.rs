@@ -7,7 +7,7 @@ use piccolo_schema::features;
 use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 
-use super::session::ListenerKind;
+use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::task;
@@ -51,7 +51,7 @@ pub(crate) fn swept_slots(
 }
 
 /// The sweep for the next page of a scan, from cursor `from`.
-pub(super) fn scan_page(
+pub(crate) fn scan_page(
     context: &Context,
     from: u64,
     count: usize,

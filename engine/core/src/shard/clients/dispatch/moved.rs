@@ -8,7 +8,7 @@ use piccolo_resp::Args;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
-use super::session::ListenerKind;
+use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
@@ -16,7 +16,7 @@ use crate::shard::slots::routes::Destination;
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 /// The [`routing_error`] for a command. `slot` is the slot of all its keys, if known.
-pub(super) fn command_routing_error(
+pub(crate) fn command_routing_error(
     slots: &Slots,
     context: &Context,
     listener_kind: ListenerKind,

@@ -11,7 +11,7 @@ use piccolo_schema::time::Moment;
 use slab::Slab;
 
 use super::fetches::IncomingReply;
-use super::reply_order::ReplyTo;
+use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::work::{DEADLINE, WorkHeader};
 use crate::shard::slots::routes::Destination;
 
@@ -20,7 +20,7 @@ use crate::shard::slots::routes::Destination;
 const BYTES_PER_EXTRA_MILLISECOND: usize = 8 << 10;
 
 /// Delay before a parked request is retried.
-pub(super) const RETRY: Duration = Duration::from_millis(5);
+pub(crate) const RETRY: Duration = Duration::from_millis(5);
 
 /// Maximum bytes of unanswered commands for all connections of a shard; each connection may still
 /// have one. Every command is kept until it is answered.
@@ -29,7 +29,7 @@ const REQUESTS_BYTES_MAX: usize = 256 << 20;
 const OVERDUE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The capacity, in requests or task events, that a shard keeps however few are in use.
-pub(super) const CAPACITY_KEPT: usize = 16 << 10;
+pub(crate) const CAPACITY_KEPT: usize = 16 << 10;
 
 /// A request sent for a client. It is kept until it is answered, because it may need a retry at
 /// another destination.
@@ -52,7 +52,7 @@ pub(crate) struct PendingRequest {
 impl PendingRequest {
     /// A request that is not sent yet.
     #[inline]
-    pub(super) fn new(head: WorkHeader, write: bool, body: Bytes, reply_to: ReplyTo) -> Self {
+    pub(crate) fn new(head: WorkHeader, write: bool, body: Bytes, reply_to: ReplyTo) -> Self {
         Self { generation: 0, seq: 0, head, write, body, reply_to, to: None, incoming: None }
     }
 
@@ -64,7 +64,7 @@ impl PendingRequest {
 
 /// The timeout for the answer to a short command.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LeaderWait(pub(super) Duration);
+pub(crate) struct LeaderWait(pub(crate) Duration);
 
 impl Default for LeaderWait {
     fn default() -> Self {
@@ -75,7 +75,7 @@ impl Default for LeaderWait {
 impl LeaderWait {
     /// The deadline for a command of `bytes` that is sent at `now`.
     #[inline]
-    pub(super) fn deadline(self, now: Moment, bytes: usize) -> Moment {
+    pub(crate) fn deadline(self, now: Moment, bytes: usize) -> Moment {
         now + (self.0 + Duration::from_millis((bytes / BYTES_PER_EXTRA_MILLISECOND) as u64))
     }
 }
@@ -93,10 +93,10 @@ pub(crate) struct Requests {
     parked: BTreeMap<Slot, Parked>,
     /// When the last scan for overdue requests ran.
     scanned_at: Moment,
-    pub(super) leader_wait: LeaderWait,
-    pub(super) rounds: RedirectRounds,
+    pub(crate) leader_wait: LeaderWait,
+    pub(crate) rounds: RedirectRounds,
     /// Shared memory for short bodies.
-    pub(super) bodies: Arena,
+    pub(crate) bodies: Arena,
 }
 
 /// The parked requests of one slot.
@@ -113,10 +113,10 @@ type RequestPath = (Destination, u32);
 
 /// For some slots, the paths with requests in flight, each with its lowest sequence number.
 #[derive(Debug, Default)]
-pub(super) struct RequestPaths(BTreeMap<Slot, Vec<(RequestPath, u64)>>);
+pub(crate) struct RequestPaths(BTreeMap<Slot, Vec<(RequestPath, u64)>>);
 
 impl RequestPaths {
-    pub(super) fn note(&mut self, slot: Slot, seq: u64, path: RequestPath) {
+    pub(crate) fn note(&mut self, slot: Slot, seq: u64, path: RequestPath) {
         let paths = self.0.entry(slot).or_default();
         match paths.iter_mut().find(|(other, _)| *other == path) {
             Some((_, first)) => *first = seq.min(*first),
@@ -126,7 +126,7 @@ impl RequestPaths {
 
     /// Whether an earlier request on the slot is in flight on another path, so that the request
     /// with sequence number `seq` might overtake it.
-    pub(super) fn overtakes(&self, slot: Slot, seq: u64, path: RequestPath) -> bool {
+    pub(crate) fn overtakes(&self, slot: Slot, seq: u64, path: RequestPath) -> bool {
         let paths = self.0.get(&slot);
         paths.is_some_and(|paths| paths.iter().any(|(other, first)| *other != path && *first < seq))
     }
@@ -139,10 +139,10 @@ fn id_of(generation: u32, index: usize) -> u64 {
 
 /// The current redirect round of each slot.
 #[derive(Debug)]
-pub(super) struct RedirectRounds {
+pub(crate) struct RedirectRounds {
     current: Vec<u32>,
     /// Number of finished rounds, over all slots.
-    pub(super) ended: u64,
+    pub(crate) ended: u64,
 }
 
 impl Default for RedirectRounds {
@@ -153,14 +153,14 @@ impl Default for RedirectRounds {
 
 impl RedirectRounds {
     #[inline]
-    pub(super) fn of(&self, slot: Slot) -> u32 {
+    pub(crate) fn of(&self, slot: Slot) -> u32 {
         self.current[slot.index()]
     }
 
     /// Ends the round in which a request was sent: later requests carry the next number. Further
     /// redirects from that round do not advance it again, or requests would appear to have seen a
     /// redirect that is still in flight.
-    pub(super) fn end(&mut self, sent: &WorkHeader) {
+    pub(crate) fn end(&mut self, sent: &WorkHeader) {
         let round = &mut self.current[sent.slot.index()];
         if *round == sent.fence {
             *round = round.wrapping_add(1);
@@ -170,7 +170,7 @@ impl RedirectRounds {
 }
 
 impl Requests {
-    pub(super) fn insert(&mut self, request: PendingRequest) -> u64 {
+    pub(crate) fn insert(&mut self, request: PendingRequest) -> u64 {
         let generation = self.next_generation();
         self.bytes += request.body.len();
         let index = self.slab.insert(PendingRequest { generation, seq: self.count, ..request });
@@ -178,7 +178,7 @@ impl Requests {
     }
 
     /// Gives a request a new id, so that a late answer to the old id is ignored.
-    pub(super) fn renumber(&mut self, id: u64) -> Option<u64> {
+    pub(crate) fn renumber(&mut self, id: u64) -> Option<u64> {
         let generation = self.next_generation();
         let request = self.get_mut(id)?;
         (request.generation, request.incoming) = (generation, None);
@@ -207,7 +207,7 @@ impl Requests {
         Some(request)
     }
 
-    pub(super) fn ids(&self, matches: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
+    pub(crate) fn ids(&self, matches: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         let entries = self.slab.iter().filter(|(_, request)| matches(request));
         let mut found: Vec<(u64, u64)> = entries
             .map(|(index, request)| (request.seq, id_of(request.generation, index)))
@@ -219,7 +219,7 @@ impl Requests {
 
     /// The paths of the requests on `slots`, which must be sorted. One pass over all requests, so
     /// that resending the requests of a lost link takes linear time, not quadratic.
-    pub(super) fn paths(&self, slots: &[Slot]) -> RequestPaths {
+    pub(crate) fn paths(&self, slots: &[Slot]) -> RequestPaths {
         let mut paths = RequestPaths::default();
         for (_, request) in &self.slab {
             // A request whose reply is offered has been executed, so nothing can overtake it.
@@ -234,7 +234,7 @@ impl Requests {
     }
 
     /// Frees a request's body, which is only needed for a retry.
-    pub(super) fn forget_body(&mut self, id: u64) {
+    pub(crate) fn forget_body(&mut self, id: u64) {
         if let Some(request) = self.get_mut(id) {
             let bytes = std::mem::take(&mut request.body).len();
             self.bytes -= bytes;
@@ -247,7 +247,7 @@ impl Requests {
 
     /// Frees the capacity that a burst of requests left behind. Ids are indexes, so the table keeps
     /// its capacity up to the last unanswered request.
-    pub(super) fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         if self.slab.capacity() > CAPACITY_KEPT.max(4 * self.slab.len()) {
             self.slab.shrink_to_fit();
         }
@@ -264,7 +264,7 @@ impl Requests {
     }
 
     /// Parks a request, to be retried by time `at` with all other parked requests of its slot.
-    pub(super) fn park(&mut self, id: u64, at: Moment) {
+    pub(crate) fn park(&mut self, id: u64, at: Moment) {
         let Some(request) = self.get_mut(id) else { return };
         request.to = None;
         let (slot, seq) = (request.head.slot, request.seq);
@@ -277,22 +277,22 @@ impl Requests {
     }
 
     #[inline]
-    pub(super) fn has_parked(&self, slot: Slot) -> bool {
+    pub(crate) fn has_parked(&self, slot: Slot) -> bool {
         self.parked.contains_key(&slot)
     }
 
     /// The slots whose parked requests are due for a retry, sorted.
-    pub(super) fn parked_due(&self, now: Moment) -> Vec<Slot> {
+    pub(crate) fn parked_due(&self, now: Moment) -> Vec<Slot> {
         self.parked.iter().filter(|(_, parked)| parked.at <= now).map(|(slot, _)| *slot).collect()
     }
 
     /// Removes the parked requests of a slot and returns their ids in the original order.
-    pub(super) fn unpark(&mut self, slot: Slot) -> impl Iterator<Item = u64> + use<> {
+    pub(crate) fn unpark(&mut self, slot: Slot) -> impl Iterator<Item = u64> + use<> {
         self.parked.remove(&slot).into_iter().flat_map(|parked| parked.ids).map(|(_, id)| id)
     }
 
     /// The requests past their deadline, if a scan is due.
-    pub(super) fn overdue(&mut self, now: Moment) -> Vec<u64> {
+    pub(crate) fn overdue(&mut self, now: Moment) -> Vec<u64> {
         if now.since(self.scanned_at) < OVERDUE_SCAN_INTERVAL {
             return Vec::new();
         }
@@ -302,24 +302,24 @@ impl Requests {
 
     /// Whether no request is in flight or parked.
     #[inline]
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.slab.is_empty() && self.parked.is_empty()
     }
 
     /// Whether the requests of all connections together exceed the shard's limit.
     #[inline]
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes > REQUESTS_BYTES_MAX
     }
 
     /// The requests in flight to a peer.
-    pub(super) fn at_peer(&mut self, node: NodeId) -> impl Iterator<Item = &mut PendingRequest> {
+    pub(crate) fn at_peer(&mut self, node: NodeId) -> impl Iterator<Item = &mut PendingRequest> {
         let all = self.slab.iter_mut().map(|(_, request)| request);
         all.filter(move |request| request.link().is_some_and(|(peer, _)| peer == node))
     }
 
     /// The reads in flight to a peer, except those followed by a write of the same client and slot.
-    pub(super) fn last_reads_at(&mut self, node: NodeId) -> Vec<u64> {
+    pub(crate) fn last_reads_at(&mut self, node: NodeId) -> Vec<u64> {
         let slot_and_connection =
             |request: &PendingRequest| (request.head.slot, request.reply_to.connection_id);
         let mut writes = BTreeMap::new();
@@ -373,7 +373,7 @@ mod tests {
         while !shards[0].clients.requests.is_idle() {
             exchange(&mut shards);
         }
-        let moment = Now::default().moment + super::super::SHRINK_INTERVAL;
+        let moment = Now::default().moment + crate::shard::clients::SHRINK_INTERVAL;
         shards[0].set_now(Now { moment, ..Now::default() });
         exchange(&mut shards);
         assert!(shards[0].clients.requests.slab.capacity() <= CAPACITY_KEPT);

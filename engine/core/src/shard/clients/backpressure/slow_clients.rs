@@ -6,8 +6,8 @@ use std::time::Duration;
 use piccolo_schema::time::Moment;
 use piccolo_store::allocator;
 
-use super::Clients;
-use super::connection::Connection;
+use crate::shard::clients::Clients;
+use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
@@ -29,7 +29,7 @@ const CUT_OFF: &str = "ERR closing the connection: more than 64 MiB of replies w
 impl Clients {
     /// Sends an error to clients that have left too many replies unread for too long, and then
     /// disconnects them.
-    pub(super) fn check_stalled_readers(&mut self, env: &mut ShardEnv) {
+    pub(crate) fn check_stalled_readers(&mut self, env: &mut ShardEnv) {
         let (now, mut late, mut gone) = (env.context.now.moment, Vec::new(), Vec::new());
         for connection in self.connections.iter_mut() {
             if let Some(since) = connection.cut_off_at {
@@ -61,7 +61,7 @@ impl Clients {
     }
 
     /// Disconnects a client whose stalled long command blocks the long commands of others.
-    pub(super) fn check_slow_uploads(&mut self, env: &mut ShardEnv) {
+    pub(crate) fn check_slow_uploads(&mut self, env: &mut ShardEnv) {
         let (connections, paused) = (&self.connections, self.pause.is_some());
         let can_be_read = |connection_id| !paused && connections.can_be_read(connection_id);
         let Some(connection_id) =
@@ -87,7 +87,7 @@ impl Clients {
     /// Keeps all clients together within the memory budget by disconnecting the client with the
     /// most unread bytes. If that client belongs to another shard, that shard disconnects it.
     #[cold]
-    pub(super) fn enforce_budget(&mut self, slots: &Slots, env: &mut ShardEnv) {
+    pub(crate) fn enforce_budget(&mut self, slots: &Slots, env: &mut ShardEnv) {
         loop {
             // Recount after each disconnect: shared values are now charged to the other clients.
             self.connections.update_all_charges();

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use slab::Slab;
 
-use super::reply_order::{ReplyOrder, ReplyState, ReplyTo};
-use super::requests::CAPACITY_KEPT;
+use crate::shard::clients::forwarding::requests::CAPACITY_KEPT;
+use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
 use crate::shard::task::Task;
 use crate::shard::transport::ConnectionId;
 
@@ -28,26 +28,26 @@ pub(crate) struct TaskQueue {
 
 impl TaskQueue {
     #[inline]
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.events.is_empty() && self.yielded.is_empty()
     }
 
     /// Makes the tasks that yielded in the last turn runnable.
     #[inline]
-    pub(super) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         if !self.yielded.is_empty() {
             self.events.extend(self.yielded.drain(..));
         }
     }
 
     /// Frees the capacity that a burst of events left behind.
-    pub(super) fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.events.shrink_to(CAPACITY_KEPT.max(2 * self.events.len()));
         self.yielded.shrink_to(CAPACITY_KEPT.max(2 * self.yielded.len()));
     }
 
     /// Keeps the writing tasks of a client that has disconnected.
-    pub(super) fn adopt_orphans(&mut self, connection_id: ConnectionId, replies: &mut ReplyOrder) {
+    pub(crate) fn adopt_orphans(&mut self, connection_id: ConnectionId, replies: &mut ReplyOrder) {
         for (reply_seq, state) in replies.take_pending() {
             if let ReplyState::Task(mut task) = state
                 && task.writes()
@@ -59,12 +59,12 @@ impl TaskQueue {
     }
 
     /// Whether an answer is for a task without a client.
-    pub(super) fn is_orphan(&self, to: ReplyTo) -> bool {
+    pub(crate) fn is_orphan(&self, to: ReplyTo) -> bool {
         self.orphans.contains_key(&(to.connection_id, to.reply_seq))
     }
 
     /// Queues an answer for its task.
-    pub(super) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
+    pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
         self.events.push_back((to.connection_id, to.reply_seq, Some((to.part, answer.to_vec()))));
     }
 }

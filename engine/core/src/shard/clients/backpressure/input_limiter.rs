@@ -84,7 +84,7 @@ impl InputLimiter {
     }
 
     /// Forgets a connection's long command, which is done or abandoned.
-    pub(super) fn remove(&mut self, connection_id: ConnectionId) {
+    pub(crate) fn remove(&mut self, connection_id: ConnectionId) {
         if let Some(upload) = self.uploads.remove(&connection_id) {
             self.bytes -= upload.received;
             // The client's next long command queues behind the others.
@@ -94,7 +94,7 @@ impl InputLimiter {
 
     /// Whether a connection with a long command may be read now. Also selects the active upload
     /// among the connections that can be read.
-    pub(super) fn admits(
+    pub(crate) fn admits(
         &mut self,
         connection_id: ConnectionId,
         now: Moment,
@@ -116,7 +116,7 @@ impl InputLimiter {
     }
 
     /// The connection whose stalled command has kept the others waiting for too long, if any.
-    pub(super) fn stalled_connection(
+    pub(crate) fn stalled_connection(
         &mut self,
         now: Moment,
         can_be_read: impl Fn(ConnectionId) -> bool,

@@ -23,7 +23,7 @@ const BYTES_MIN: usize = REPLY_BYTES_MAX;
 const MEMORY_LIMIT_DIVISOR: usize = 8;
 
 /// A client's memory is counted only from this size on. Most clients use less, which is negligible.
-pub(super) const COUNTED_BYTES_MIN: usize = 16 << 10;
+pub(crate) const COUNTED_BYTES_MIN: usize = 16 << 10;
 
 /// Bytes that clients or entries must have freed before memory is returned to the OS. Returning it
 /// scans all of the shard's memory.
@@ -78,7 +78,7 @@ impl Budget {
     }
 
     /// Bytes that the clients of all shards use.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.shared.iter().map(|shared| shared.clients_bytes.get() as usize).sum()
     }
 
@@ -96,7 +96,7 @@ impl Budget {
     }
 
     /// Sets a client's `charge` to `bytes`.
-    pub(super) fn charge(&mut self, charge: &mut Option<Charge>, bytes: usize) {
+    pub(crate) fn charge(&mut self, charge: &mut Option<Charge>, bytes: usize) {
         let before = charge.as_ref().map_or(0, |charge| charge.bytes);
         if bytes == 0 {
             *charge = None;
@@ -110,7 +110,7 @@ impl Budget {
 
     /// Whether to return freed memory to the OS now, given that entries use `entry_bytes`. A true
     /// result resets the counts.
-    pub(super) fn should_release_memory(&mut self, entry_bytes: usize, now: Moment) -> bool {
+    pub(crate) fn should_release_memory(&mut self, entry_bytes: usize, now: Moment) -> bool {
         self.entry_bytes_peak = self.entry_bytes_peak.max(entry_bytes);
         let freed = self.freed + self.entry_bytes_peak - entry_bytes;
         let due = freed >= FREED_BYTES_MIN && now.since(self.released_at) >= RELEASE_INTERVAL;

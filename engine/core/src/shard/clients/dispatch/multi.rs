@@ -2,11 +2,11 @@
 
 use piccolo_command::{Place, SessionCommand};
 
-use super::Clients;
-use super::budget::QUEUE_OUT_OF_MEMORY;
-use super::invocation::{DispatchResult, Invocation};
 use super::moved::command_routing_error;
 use super::select::selectable_database;
+use crate::shard::clients::Clients;
+use crate::shard::clients::backpressure::budget::QUEUE_OUT_OF_MEMORY;
+use crate::shard::clients::invocation::{DispatchResult, Invocation};
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::task::{Queued, TRANSACTION_BYTES_MAX};
@@ -18,7 +18,7 @@ const SINGLE_SLOT_BYTES_MAX: usize = 32 << 20;
 impl Clients {
     /// Queues a command for EXEC, with its `reply` if that is already known. If it cannot be
     /// queued, replies with the reason and makes EXEC fail.
-    pub(super) fn queue(
+    pub(crate) fn queue(
         &mut self,
         slots: &Slots,
         context: &Context,
