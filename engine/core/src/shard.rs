@@ -119,7 +119,7 @@ impl Shard {
 
     /// Sets how long a command waits for the leader of its slot. The default is [`DEADLINE`].
     pub fn set_leader_wait(&mut self, wait: std::time::Duration) {
-        self.clients.set_leader_wait(wait);
+        self.clients.forwarder.set_leader_wait(wait);
     }
 
     /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
@@ -296,7 +296,10 @@ impl Shard {
     /// How many more bytes the shard accepts from a connection right now.
     pub fn read_capacity(&mut self, connection_id: ConnectionId) -> usize {
         match connection_id.remote_kind() {
-            RemoteKind::Client => self.clients.read_limit(&self.env.context, connection_id),
+            RemoteKind::Client => {
+                let Clients { backpressure, connections, .. } = &mut self.clients;
+                backpressure.read_limit(connections, &self.env.context, connection_id)
+            }
             RemoteKind::Peer => self.env.peers.read_limit(connection_id),
         }
     }

@@ -1,8 +1,10 @@
 //! Client connections: parsing commands, forwarding them, and keeping replies in order.
 //!
-//! Commands are [parsed](parse) into a batch. Commands on the fast path are [run](dispatch) at once. Any
-//! other command reserves a position in the [reply order](reply_order), is [forwarded](forwarding)
-//! to the leader of its slot, and has its reply [delivered](delivery) when the answer arrives.
+//! Commands are [parsed](parse) into a [batch]. Those on the [fast path](fast_path) run at once.
+//! Any other command is [dispatched](dispatch): it reserves a position in the
+//! [reply order](reply_order), is [forwarded](forwarding) to the leader of its slot or becomes a
+//! [task](task_runner), and has its reply [delivered](delivery) when the answer arrives.
+//! [`backpressure`] lists the limits on clients.
 
 pub(crate) mod backpressure;
 pub(crate) mod batch;
@@ -10,18 +12,20 @@ pub(crate) mod connection;
 mod cork;
 mod delivery;
 pub(crate) mod dispatch;
+pub(crate) mod fast_path;
 mod forwarding;
-pub(crate) mod invocation;
+mod memory_release;
 mod native;
 mod parse;
 mod reply_order;
 pub(crate) mod session;
-mod task_runner;
+pub(crate) mod task_runner;
 pub(crate) mod topology;
 
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
+use piccolo_store::allocator;
 
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
@@ -29,49 +33,40 @@ use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::SharedCounters;
+use backpressure::Backpressure;
 use backpressure::budget::Budget;
-use backpressure::input_limiter::InputLimiter;
-use backpressure::pause::ClientPause;
+use backpressure::slow_clients::{self, StalledReaders};
 use connection::Connections;
 use cork::Corks;
-use forwarding::fetches::Fetches;
-use forwarding::requests::Requests;
-use session::{NewClient, Pause, Session};
-use task_runner::queue::TaskQueue;
-
-/// Bytes of input that are buffered for a waiting client, unless a single command is longer.
-const INPUT_BYTES_WAITING_MAX: usize = 1 << 20;
+use forwarding::Forwarder;
+use native::NativeCall;
+use session::{NewClient, Session};
+use task_runner::TaskRunner;
 
 /// Time between two checks for unused capacity: long, so that steady load seldom reallocates.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The clients of one shard.
+/// The clients of one shard. Its methods coordinate its parts.
 #[derive(Debug)]
 pub(crate) struct Clients {
     pub(crate) connections: Connections,
-    requests: Requests,
-    tasks: TaskQueue,
-    fetches: Fetches,
-    input_limiter: InputLimiter,
+    pub(crate) backpressure: Backpressure,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) tasks: TaskRunner,
     corks: Corks,
-    pause: Option<ClientPause>,
-    /// Native clients with batched replies that are not written yet.
-    natives_to_write: Vec<ConnectionId>,
     /// When unused capacity was last freed.
     shrunk_at: Moment,
 }
 
+/// Input and output of connections.
 impl Clients {
     pub(crate) fn new(context: &Context) -> Self {
         Self {
             connections: Connections::new(Budget::new(context.shared.clone(), context.index)),
-            requests: Requests::default(),
-            tasks: TaskQueue::default(),
-            fetches: Fetches::default(),
-            input_limiter: InputLimiter::new(context.shards),
+            backpressure: Backpressure::new(context.shards),
+            forwarder: Forwarder::default(),
+            tasks: TaskRunner::default(),
             corks: Corks::default(),
-            pause: None,
-            natives_to_write: Vec::new(),
             shrunk_at: context.now.moment,
         }
     }
@@ -103,38 +98,6 @@ impl Clients {
         self.connections.mark_ready(connection_id);
     }
 
-    /// Bytes that the next read from a connection may add. Zero for a client whose commands are
-    /// waiting, or its inbox would grow without bound (backpressure).
-    pub(crate) fn read_limit(&mut self, context: &Context, connection_id: ConnectionId) -> usize {
-        let Some(connection) =
-            self.connections.get(connection_id).filter(|connection| !connection.eof_received)
-        else {
-            return 0;
-        };
-        if connection.cut_off_at.is_some() {
-            return usize::MAX;
-        }
-        let wanted = connection.inbox.read_limit();
-        let waits = connection.inbox.len() >= INPUT_BYTES_WAITING_MAX
-            && (connection.ready || !connection.accepts_commands());
-        if waits
-            || connection.inbox.is_long() && !self.may_read_long_command(context, connection_id)
-        {
-            0
-        } else {
-            wanted
-        }
-    }
-
-    /// Whether a connection that is sending a long command may be read now.
-    #[cold]
-    fn may_read_long_command(&mut self, context: &Context, connection_id: ConnectionId) -> bool {
-        let (connections, paused) = (&self.connections, self.pause.is_some());
-        self.input_limiter.admits(connection_id, context.now.moment, |connection_id| {
-            !paused && connections.can_be_read(connection_id)
-        })
-    }
-
     /// The next connection with output. Each connection is returned once.
     #[inline]
     pub(crate) fn next_dirty(&mut self, now: Moment) -> Option<ConnectionId> {
@@ -150,13 +113,13 @@ impl Clients {
         connection_id: ConnectionId,
         bytes: usize,
     ) -> bool {
-        let Some(connection) = self.connections.get_mut(connection_id) else { return false };
+        let Some(connection) = self.connections.table.get_mut(connection_id) else { return false };
         let (was_full, whole) =
             (connection.outbox.is_full(), connection.outbox.unsent().len() == bytes);
         connection.on_sent(bytes, context.now.moment);
         context.counters.sent[connection.proto() as usize] += bytes as u64;
         if connection.is_fetch_due() {
-            self.fetches.due.push(connection_id);
+            self.connections.fetches_due.push(connection_id);
         }
         let (is_finished, is_counted) = (connection.is_finished(), connection.charge.is_some());
         let has_next_chunk = whole && connection.outbox.unsent_bytes() > 0;
@@ -184,22 +147,14 @@ impl Clients {
     /// connection between two replies. Native clients are notified and retry the remaining requests
     /// on another node. Redis clients are not, because they would pass the error on to the user.
     pub(crate) fn drain_all(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        self.unpause(&env.context);
+        self.backpressure.unpause(&mut self.connections, &env.context);
         let clients: Vec<ConnectionId> =
             self.connections.iter().map(|connection| connection.id).collect();
         for connection_id in clients {
-            if !self.notify_native_of_leaving(slots, env, connection_id) {
+            if !self.native_call(slots, env, connection_id).notify_of_leaving() {
                 self.on_eof(connection_id);
             }
         }
-    }
-
-    /// Stops executing a client's commands, and closes its connection after the last reply.
-    pub(crate) fn close_after_replies(&mut self, connection_id: ConnectionId) {
-        if let Some(connection) = self.connections.get_mut(connection_id) {
-            connection.closing = true;
-        }
-        self.connections.mark_dirty(connection_id);
     }
 
     /// Closes a connection from this side.
@@ -211,69 +166,80 @@ impl Clients {
     /// Cleans up after a connection was closed by either side.
     pub(crate) fn on_closed(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
         let Some(mut connection) = self.connections.close(connection_id) else { return };
-        self.input_limiter.remove(connection_id);
-        for offer in connection.session.replies.offers() {
-            self.cancel_request(env, offer.id);
-        }
-        self.tasks.adopt_orphans(connection_id, &mut connection.session.replies);
+        self.backpressure.input_limiter.remove(connection_id);
+        self.forwarder.decline_offers(env, &connection.session.replies);
+        self.connections.task_queue.adopt_orphans(connection_id, &mut connection.session.replies);
         let Context { slowlog, counters, .. } = &mut env.context;
         slowlog.closed(connection_id, || connection.last_command());
         counters.connections -= 1;
         counters.native_connections -= u64::from(connection.session.native.is_some());
     }
+}
 
-    /// Pauses clients until `until`. This never shortens or weakens an active pause.
-    pub(crate) fn pause(&mut self, until: Moment, all: bool) {
-        self.pause = Some(ClientPause::merged(self.pause, until, all));
-    }
-
-    /// Pauses writes until `until`, unless a pause is already active.
-    pub(crate) fn pause_writes(&mut self, until: Moment) {
-        self.pause.get_or_insert(ClientPause::merged(None, until, false));
-    }
-
-    /// Ends the pause and resumes the paused clients.
-    pub(crate) fn unpause(&mut self, context: &Context) {
-        if self.pause.take().is_none() {
-            return;
-        }
-        let connection_ids: Vec<ConnectionId> = self
-            .connections
-            .iter()
-            .filter(|connection| connection.is_blocked())
-            .map(|connection| connection.id)
-            .collect();
-        context.published().info().blocked.set(0);
-        for connection_id in connection_ids {
-            if let Some(session) = self.connections.session(connection_id) {
-                session.pause = Pause::No;
-            }
-            self.connections.mark_dirty(connection_id);
-            self.connections.mark_ready(connection_id);
-        }
-    }
-
+/// The phases of a turn.
+impl Clients {
     /// Resumes tasks that yielded, and ends corks and a pause whose time is up.
     #[inline]
     pub(crate) fn begin_turn(&mut self, context: &Context) {
-        self.tasks.wake();
+        self.tasks.wake(&mut self.connections.task_queue);
         self.corks.expire(&mut self.connections, context.now.moment);
-        if self.pause.is_some_and(|pause| pause.until() <= context.now.moment) {
-            self.unpause(context);
-        }
+        self.backpressure.expire_pause(&mut self.connections, context);
+    }
+
+    /// Processes the input of a native client.
+    #[inline]
+    pub(crate) fn run_native(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+    ) {
+        self.native_call(slots, env, connection_id).run();
+    }
+
+    #[inline]
+    fn native_call<'a>(
+        &'a mut self,
+        slots: &'a mut Slots,
+        env: &'a mut ShardEnv,
+        connection_id: ConnectionId,
+    ) -> NativeCall<'a> {
+        let Self { connections, backpressure, forwarder, tasks, .. } = self;
+        NativeCall { connection_id, connections, backpressure, forwarder, tasks, slots, env }
+    }
+
+    /// Retries parked requests, and times out overdue requests.
+    #[inline]
+    pub(crate) fn tick_requests(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        self.forwarder.tick_requests(&mut self.connections, slots, env);
+    }
+
+    /// Runs tasks until none can progress.
+    #[inline]
+    pub(crate) fn run_tasks(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        self.tasks.run(&mut self.connections, &mut self.forwarder, slots, env);
+    }
+
+    /// Starts the fetches of long replies that are due.
+    #[inline]
+    pub(crate) fn tick_fetches(&mut self, env: &mut ShardEnv) {
+        self.forwarder.tick_fetches(&mut self.connections, env);
     }
 
     /// Periodic checks for clients that do not read, send too slowly, or use too much memory.
     pub(crate) fn tick(&mut self, slots: &Slots, env: &mut ShardEnv) {
-        self.check_stalled_readers(env);
+        let now = env.context.now.moment;
+        self.cut_off_stalled_readers(env);
         let blocked = self.connections.iter().filter(|connection| connection.is_blocked()).count();
         env.context.published().info().blocked.set(blocked as u64);
-        self.check_slow_uploads(env);
-        let now = env.context.now.moment;
+        if let Some(connection_id) = self.backpressure.stalled_upload(&self.connections, now) {
+            let why = "sends a large command too slowly while other clients wait";
+            self.cut_off(env, connection_id, why);
+        }
         if now.since(self.shrunk_at) >= SHRINK_INTERVAL {
             self.shrunk_at = now;
-            self.requests.shrink();
-            self.tasks.shrink();
+            self.forwarder.shrink();
+            self.tasks.shrink(&mut self.connections.task_queue);
         }
         self.enforce_budget(slots, env);
     }
@@ -282,19 +248,72 @@ impl Clients {
     /// pending requests.
     #[inline]
     pub(crate) fn end_turn(&mut self, slots: &Slots, env: &mut ShardEnv) {
-        if !self.natives_to_write.is_empty() {
-            self.write_natives();
+        if !self.connections.natives_to_write.is_empty() {
+            self.connections.write_natives();
         }
         self.enforce_budget_if_overdrawn(slots, env);
-        env.context.published().asking.set(self.requests.len() as u64);
+        env.context.published().asking.set(self.forwarder.pending() as u64);
     }
 
     /// When the next turn is due even if no input arrives.
     pub(crate) fn deadline(&self, now: Moment) -> Moment {
-        if self.connections.any_ready() || !self.tasks.is_idle() || !self.fetches.due.is_empty() {
+        let Self { connections, backpressure, forwarder, tasks, corks, .. } = self;
+        if connections.any_ready()
+            || !tasks.is_idle(&connections.task_queue)
+            || !connections.fetches_due.is_empty()
+        {
             return now;
         }
-        let pause = self.pause.map_or(Moment::NEVER, ClientPause::until);
-        pause.min(self.corks.deadline()).min(self.requests.deadline())
+        backpressure.deadline().min(corks.deadline()).min(forwarder.deadline())
+    }
+}
+
+/// Disconnecting [slow clients](slow_clients).
+impl Clients {
+    fn cut_off_stalled_readers(&mut self, env: &mut ShardEnv) {
+        let readers = StalledReaders::find(&mut self.connections, env.context.now.moment);
+        for connection_id in readers.stalled {
+            let (connections, limiter) =
+                (&mut self.connections, &mut self.backpressure.input_limiter);
+            if slow_clients::begin_cut_off(connections, limiter, &mut env.context, connection_id) {
+                self.disconnect(env, connection_id);
+            }
+        }
+        for connection_id in readers.expired {
+            self.disconnect(env, connection_id);
+        }
+    }
+
+    /// Enforces the budget at once if a client's memory grew while the budget was exhausted.
+    #[inline]
+    pub(crate) fn enforce_budget_if_overdrawn(&mut self, slots: &Slots, env: &mut ShardEnv) {
+        if self.connections.budget.is_overdrawn {
+            self.enforce_budget(slots, env);
+        }
+    }
+
+    /// Disconnects the clients with the most unread bytes until all clients fit the memory budget.
+    #[cold]
+    fn enforce_budget(&mut self, slots: &Slots, env: &mut ShardEnv) {
+        // Recount after each disconnect: shared values are then charged to the other clients.
+        while let Some((connection_id, why)) =
+            slow_clients::largest_over_budget(&mut self.connections, &env.context)
+        {
+            self.cut_off(env, connection_id, &why);
+        }
+        // Flushed tables are freed lazily: wait for that before returning memory to the OS.
+        let entry_bytes = env.context.counters.tally.bytes();
+        if !slots.has_dropped_tables()
+            && self.connections.budget.release.is_due(entry_bytes, env.context.now.moment)
+        {
+            allocator::release_free_memory();
+        }
+    }
+
+    fn cut_off(&mut self, env: &mut ShardEnv, connection_id: ConnectionId, why: &str) {
+        if let Some(connection) = self.connections.get(connection_id) {
+            slow_clients::report(&mut env.context, connection, why);
+            self.disconnect(env, connection_id);
+        }
     }
 }

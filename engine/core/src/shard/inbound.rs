@@ -94,9 +94,9 @@ impl Inbound<'_> {
     }
 
     fn handle_item(&mut self, connection_id: ConnectionId, item: Item<'_>) -> Result<(), String> {
-        let Self { clients, slots, env, .. } = self;
-        let Some(speaker) = env.peers.remote(connection_id) else { return Ok(()) };
-        match (speaker, item) {
+        let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
+        let Some(remote) = env.peers.remote(connection_id) else { return Ok(()) };
+        match (remote, item) {
             (Remote::Requester(_), Item::Coming(slot, body)) => {
                 if slots.partition.sibling_of(slot).is_none() {
                     slots.start_prefetch_for_request(&env.context, slot, body);
@@ -125,13 +125,13 @@ impl Inbound<'_> {
                 env.peers.send_routes(source.node, slots.routes.differing(&theirs).copied());
             }
             (Remote::Responder(..), Item::Reply(id, outcome)) => {
-                clients.on_answer(slots, env, id, Answer::Outcome(outcome));
+                forwarder.on_answer(connections, slots, env, id, Answer::Outcome(outcome));
             }
             (Remote::Responder(node, lane), Item::Offer(offer)) => {
-                clients.on_offer(env, node, lane, offer);
+                forwarder.on_offer(connections, env, node, lane, offer);
             }
             (Remote::Responder(..), Item::Part(id, part)) => {
-                clients.on_chunk(&mut env.context, id, part);
+                forwarder.on_chunk(connections, &mut env.context, id, part);
             }
             (_, item) => return env.peers.handle_handshake(&env.context, connection_id, &item),
         }
@@ -163,13 +163,13 @@ impl Inbound<'_> {
         self.deliver_messages();
         self.serve_batch(from, &batch);
         let Self { server_commands, clients, slots, env, .. } = self;
-        clients.on_answers(slots, env, &batch.answers);
-        for (number, answer) in &batch.shard_replies {
-            clients.on_shard_answer(*number, answer);
+        clients.forwarder.on_answers(&mut clients.connections, slots, env, &batch.answers);
+        for (request_id, answer) in &batch.shard_replies {
+            clients.tasks.on_shard_answer(&mut clients.connections, *request_id, answer);
         }
-        for (number, request) in &batch.shard_requests {
+        for (request_id, request) in &batch.shard_requests {
             let answer = server_commands.run_shard_request(clients, slots, env, request);
-            env.mesh.batch_for(from).shard_replies.push((*number, answer));
+            env.mesh.batch_for(from).shard_replies.push((*request_id, answer));
         }
         env.mesh.recycle(batch);
     }

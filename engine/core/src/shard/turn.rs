@@ -8,9 +8,11 @@ use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
 use crate::shard::Shard;
+use crate::shard::clients::Clients;
 use crate::shard::clients::batch::{Batch, Item};
 use crate::shard::clients::connection::Connection;
-use crate::shard::clients::invocation::{DispatchResult, Invocation};
+use crate::shard::clients::dispatch::{DispatchResult, Invocation};
+use crate::shard::clients::fast_path::run_fast_path;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::peers::LinkEvent;
@@ -66,7 +68,7 @@ impl Shard {
             && disk.begin_turn(context.now, &context.shared, context.index)
             && context.counters.slots_led > 0
         {
-            self.clients.pause_writes(context.now.moment + DISK_RETRY_DELAY);
+            self.clients.backpressure.pause_writes(context.now.moment + DISK_RETRY_DELAY);
         }
     }
 
@@ -81,7 +83,7 @@ impl Shard {
         clients.tick(slots, env);
         let liveness_changes = env.peers.check_liveness(&env.context);
         for node in &liveness_changes.lost {
-            clients.retry_reads_at(env, *node);
+            clients.forwarder.retry_reads_at(&clients.connections, env, *node);
         }
         maintenance.tick(slots, env, &liveness_changes);
         slots.drop_idle_history(env.context.now.moment);
@@ -106,7 +108,8 @@ impl Shard {
         if !self.env.peers.events.is_empty() {
             self.dispatch_link_events();
         }
-        self.clients.deliver_own_answers(&mut self.slots, &mut self.env);
+        let Clients { forwarder, connections, .. } = &mut self.clients;
+        forwarder.deliver_own_answers(connections, &mut self.slots, &mut self.env);
         if !self.slots.marks.events.is_empty() {
             self.maintenance.handle_events(&mut self.slots, &mut self.env);
         }
@@ -118,7 +121,9 @@ impl Shard {
         while let Some(event) = env.peers.events.pop_front() {
             match event {
                 LinkEvent::Opened(node, lane) => slots.link_opened(env, node, lane),
-                LinkEvent::Lost(node, lane) => clients.on_link_lost(env, node, lane),
+                LinkEvent::Lost(node, lane) => {
+                    clients.forwarder.on_link_lost(&mut clients.connections, env, node, lane);
+                }
             }
         }
     }
@@ -225,8 +230,10 @@ impl Shard {
         let mut done = 0;
         while done < items.len() {
             if allows_fast_path {
-                let (Self { clients, slots, env, .. }, rest) = (&mut *self, &items[done..]);
-                done += clients.run_fast_path(slots, env, connection_id, rest, spans, siblings);
+                let Self { clients: Clients { connections, .. }, slots, env, .. } = self;
+                let rest = &items[done..];
+                done +=
+                    run_fast_path(connections, slots, env, connection_id, rest, spans, siblings);
             }
             let Some(item) = items.get(done) else { break };
             let waits = self.clients.connections.must_yield(connection_id)

@@ -1,6 +1,138 @@
-//! Backpressure on clients.
+//! Backpressure: when a client's input is not read, and when its commands wait.
+//!
+//! | what is limited | where | what happens at the limit |
+//! |---|---|---|
+//! | input of a waiting client | [`Backpressure::read_limit`] | its socket is not read |
+//! | long commands being received | [`input_limiter`] | only the oldest is read |
+//! | pending replies of a client | [`reply_order`](super::reply_order) | its commands wait |
+//! | unanswered requests of the shard | [`forwarding`](super::forwarding) | pipelines wait |
+//! | writes that are not durable yet | [`pause`] | writes wait |
+//! | memory of all clients | [`budget`] | [`slow_clients`] are disconnected |
 
 pub(crate) mod budget;
 pub(super) mod input_limiter;
 pub(crate) mod pause;
 pub(super) mod slow_clients;
+
+use piccolo_schema::time::Moment;
+
+use super::connection::Connections;
+use super::session::Pause;
+use crate::shard::context::Context;
+use crate::shard::transport::ConnectionId;
+use input_limiter::InputLimiter;
+use pause::ClientPause;
+
+/// Bytes of input that are buffered for a waiting client, unless a single command is longer.
+const INPUT_BYTES_WAITING_MAX: usize = 1 << 20;
+
+/// Decides which clients are read, and which commands are paused.
+#[derive(Debug)]
+pub(crate) struct Backpressure {
+    pub(super) input_limiter: InputLimiter,
+    pub(super) pause: Option<ClientPause>,
+}
+
+impl Backpressure {
+    /// The limits for one of `shards` shards.
+    pub(super) fn new(shards: u16) -> Self {
+        Self { input_limiter: InputLimiter::new(shards), pause: None }
+    }
+
+    /// Bytes that the next read from a connection may add. Zero for a client whose commands are
+    /// waiting, or its inbox would grow without bound (backpressure).
+    pub(crate) fn read_limit(
+        &mut self,
+        connections: &Connections,
+        context: &Context,
+        connection_id: ConnectionId,
+    ) -> usize {
+        let Some(connection) =
+            connections.get(connection_id).filter(|connection| !connection.eof_received)
+        else {
+            return 0;
+        };
+        if connection.cut_off_at.is_some() {
+            return usize::MAX;
+        }
+        let wanted = connection.inbox.read_limit();
+        let waits = connection.inbox.len() >= INPUT_BYTES_WAITING_MAX
+            && (connection.ready || !connection.accepts_commands());
+        if waits
+            || connection.inbox.is_long()
+                && !self.may_read_long_command(connections, context, connection_id)
+        {
+            0
+        } else {
+            wanted
+        }
+    }
+
+    /// Whether a connection that is sending a long command may be read now.
+    #[cold]
+    fn may_read_long_command(
+        &mut self,
+        connections: &Connections,
+        context: &Context,
+        connection_id: ConnectionId,
+    ) -> bool {
+        let paused = self.pause.is_some();
+        self.input_limiter.admits(connection_id, context.now.moment, |connection_id| {
+            !paused && connections.can_be_read(connection_id)
+        })
+    }
+
+    /// The connection whose stalled long command blocks the long commands of others, if any.
+    pub(super) fn stalled_upload(
+        &mut self,
+        connections: &Connections,
+        now: Moment,
+    ) -> Option<ConnectionId> {
+        let paused = self.pause.is_some();
+        let can_be_read = |connection_id| !paused && connections.can_be_read(connection_id);
+        self.input_limiter.stalled_connection(now, can_be_read)
+    }
+
+    /// Pauses clients until `until`. This never shortens or weakens an active pause.
+    pub(crate) fn pause(&mut self, until: Moment, all: bool) {
+        self.pause = Some(ClientPause::merged(self.pause, until, all));
+    }
+
+    /// Pauses writes until `until`, unless a pause is already active.
+    pub(crate) fn pause_writes(&mut self, until: Moment) {
+        self.pause.get_or_insert(ClientPause::merged(None, until, false));
+    }
+
+    /// Ends the pause and resumes the paused clients.
+    pub(crate) fn unpause(&mut self, connections: &mut Connections, context: &Context) {
+        if self.pause.take().is_none() {
+            return;
+        }
+        let connection_ids: Vec<ConnectionId> = connections
+            .iter()
+            .filter(|connection| connection.is_blocked())
+            .map(|connection| connection.id)
+            .collect();
+        context.published().info().blocked.set(0);
+        for connection_id in connection_ids {
+            if let Some(session) = connections.session(connection_id) {
+                session.pause = Pause::No;
+            }
+            connections.mark_dirty(connection_id);
+            connections.mark_ready(connection_id);
+        }
+    }
+
+    /// Ends a pause whose time is up.
+    #[inline]
+    pub(super) fn expire_pause(&mut self, connections: &mut Connections, context: &Context) {
+        if self.pause.is_some_and(|pause| pause.until() <= context.now.moment) {
+            self.unpause(connections, context);
+        }
+    }
+
+    /// When the pause ends.
+    pub(super) fn deadline(&self) -> Moment {
+        self.pause.map_or(Moment::NEVER, ClientPause::until)
+    }
+}

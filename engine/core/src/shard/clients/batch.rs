@@ -28,7 +28,7 @@ pub(crate) struct Batch {
     /// The connections in order, each with the end index of its commands in `items`.
     pub(crate) connections: Vec<(ConnectionId, usize)>,
     /// The prefix of the last command that was identified by its name alone.
-    pub(super) opening: Option<CommandPrefix<&'static Command>>,
+    pub(super) prefix: Option<CommandPrefix<&'static Command>>,
 }
 
 /// A command that is parsed but not executed yet.
@@ -87,9 +87,9 @@ impl Batch {
         unread: &[u8],
         at: usize,
     ) -> Option<(Parsed, &'static Command)> {
-        let opening = self.opening.as_ref()?;
-        let parsed = opening.read(parser, unread, at, &mut self.spans)?;
-        Some((parsed, opening.meaning))
+        let prefix = self.prefix.as_ref()?;
+        let parsed = prefix.read(parser, unread, at, &mut self.spans)?;
+        Some((parsed, prefix.meaning))
     }
 
     /// Slot index and hash of each key whose slot this shard leads.
@@ -107,14 +107,14 @@ impl Batch {
 /// Looks up the command at `unread[at..]`. If its name alone identifies it, caches its prefix for
 /// the next command.
 pub(super) fn resolve(
-    opening: &mut Option<CommandPrefix<&'static Command>>,
+    prefix: &mut Option<CommandPrefix<&'static Command>>,
     unread: &[u8],
     at: usize,
     args: &Args<'_>,
 ) -> Result<&'static Command, ResolveError> {
     let command = command::resolve(args)?;
     if command::is_resolved_by_name(command) {
-        *opening = CommandPrefix::new(unread, at, args, command);
+        *prefix = CommandPrefix::new(unread, at, args, command);
     }
     Ok(command)
 }

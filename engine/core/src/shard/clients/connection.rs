@@ -6,6 +6,7 @@ use piccolo_schema::time::Moment;
 
 use super::backpressure::budget::{Budget, COUNTED_BYTES_MIN, Charge};
 use super::session::{Pause, Session};
+use super::task_runner::queue::TaskQueue;
 use crate::shard::context::slowlog::LoggedCommand;
 use crate::shard::peers::offers::AHEAD_BYTES_MAX;
 use crate::shard::task::Transaction;
@@ -116,18 +117,31 @@ impl Connection {
     }
 }
 
-/// All client connections of a shard.
+/// All client connections of a shard, and the queues of those that need attention.
 #[derive(Debug)]
 pub(crate) struct Connections {
-    table: ConnectionTable<Connection>,
+    pub(super) table: ConnectionTable<Connection>,
     pub(crate) budget: Budget,
     /// Connections with input, in order of arrival.
     ready: VecDeque<ConnectionId>,
+    /// Connections whose next long reply may be due to be fetched.
+    pub(super) fetches_due: Vec<ConnectionId>,
+    /// Native connections with batched replies that are not written yet.
+    pub(super) natives_to_write: Vec<ConnectionId>,
+    /// The answers for the tasks in the connections' reply orders.
+    pub(super) task_queue: TaskQueue,
 }
 
 impl Connections {
     pub(super) fn new(budget: Budget) -> Self {
-        Self { table: ConnectionTable::new(RemoteKind::Client), budget, ready: VecDeque::new() }
+        Self {
+            table: ConnectionTable::new(RemoteKind::Client),
+            budget,
+            ready: VecDeque::new(),
+            fetches_due: Vec::new(),
+            natives_to_write: Vec::new(),
+            task_queue: TaskQueue::default(),
+        }
     }
 
     pub(super) fn open(&mut self, session: Session) -> ConnectionId {
@@ -174,6 +188,14 @@ impl Connections {
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.table.iter_mut()
+    }
+
+    /// Stops executing a client's commands, and closes its connection after the last reply.
+    pub(crate) fn close_after_replies(&mut self, connection_id: ConnectionId) {
+        if let Some(connection) = self.get_mut(connection_id) {
+            connection.closing = true;
+        }
+        self.mark_dirty(connection_id);
     }
 
     /// Whether a connection has used its share of this turn. If so, it continues in the next turn.

@@ -6,8 +6,7 @@
 use piccolo_resp::Reply;
 use piccolo_schema::long_value::LongValue;
 
-use super::Clients;
-use super::connection::Connection;
+use super::connection::{Connection, Connections};
 use super::reply_order::{QueuedReply, ReplyState, ReplyTo, SentCommand};
 use super::session::{Pause, ReplyMode};
 use crate::shard::context::Context;
@@ -15,7 +14,7 @@ use crate::shard::transport::ConnectionId;
 use crate::shard::transport::outbox::Outbox;
 use crate::stats::calls::CallResult;
 
-impl Clients {
+impl Connections {
     /// Reserves the next position in a connection's reply order, and returns its sequence number.
     pub(super) fn reserve_reply(
         &mut self,
@@ -24,7 +23,7 @@ impl Clients {
         state: ReplyState,
         sent_command: Option<SentCommand>,
     ) -> u64 {
-        let Some(session) = self.connections.session(connection_id) else { return 0 };
+        let Some(session) = self.session(connection_id) else { return 0 };
         let mute = session.reply_mode != ReplyMode::On;
         let reply_seq = session.replies.push(state, sent_command, mute);
         if let Some(number) = session.running_command.take()
@@ -42,7 +41,7 @@ impl Clients {
         connection_id: ConnectionId,
         write: impl FnOnce(&mut Reply<'_>),
     ) {
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let Some(connection) = self.table.get_mut(connection_id) else { return };
         let Connection { outbox, session, .. } = connection;
         if session.replies.is_empty() && session.reply_mode == ReplyMode::On {
             let start = outbox.bytes.len();
@@ -57,7 +56,7 @@ impl Clients {
             }
             session.replies.push_ready(&bytes);
         }
-        self.connections.mark_dirty(connection_id);
+        self.mark_dirty(connection_id);
     }
 
     pub(crate) fn send_error(&mut self, connection_id: ConnectionId, text: &str) {
@@ -66,10 +65,9 @@ impl Clients {
 
     /// Delivers the answer to a command of one of this shard's clients.
     pub(super) fn deliver(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
-        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(to.connection_id)
-        else {
-            if self.tasks.is_orphan(to) {
-                self.tasks.push_answer(to, answer);
+        let Some(Connection { outbox, session, .. }) = self.table.get_mut(to.connection_id) else {
+            if self.task_queue.is_orphan(to) {
+                self.task_queue.push_answer(to, answer);
             }
             return;
         };
@@ -84,7 +82,7 @@ impl Clients {
                 }
                 self.flush_ready_replies(to.connection_id);
             }
-            ReplyState::Task(_) => self.tasks.push_answer(to, answer),
+            ReplyState::Task(_) => self.task_queue.push_answer(to, answer),
             ReplyState::Ready(_) => {}
         }
     }
@@ -111,8 +109,8 @@ impl Clients {
         send_reply: impl FnOnce(&mut Outbox, bool),
     ) -> bool {
         let ReplyTo { connection_id, reply_seq, .. } = to;
-        let Some(connection) = self.connections.get_mut(connection_id) else {
-            return !self.tasks.is_orphan(to);
+        let Some(connection) = self.table.get_mut(connection_id) else {
+            return !self.task_queue.is_orphan(to);
         };
         let Connection { outbox, session, .. } = connection;
         if !session.is_next(reply_seq) {
@@ -133,22 +131,22 @@ impl Clients {
     /// Moves the replies that are next and ready to the outbox, and resumes a connection that
     /// waited for them.
     pub(crate) fn flush_ready_replies(&mut self, connection_id: ConnectionId) {
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let Some(connection) = self.table.get_mut(connection_id) else { return };
         let Connection { outbox, session, .. } = connection;
         if session.native.is_some() {
             self.flush_ready_native(connection_id);
         } else {
             session.replies.flush_ready(outbox);
         }
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let Some(connection) = self.table.get_mut(connection_id) else { return };
         let Connection { session, inbox, .. } = connection;
         if session.replies.next_offer().is_some() {
-            self.fetches.due.push(connection_id);
+            self.fetches_due.push(connection_id);
         }
         let resumes = session.pause != Pause::No && session.try_resume() && inbox.len() > 0;
-        self.connections.mark_dirty(connection_id);
+        self.mark_dirty(connection_id);
         if resumes {
-            self.connections.mark_ready(connection_id);
+            self.mark_ready(connection_id);
         }
     }
 }

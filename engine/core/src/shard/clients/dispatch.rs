@@ -1,5 +1,5 @@
-//! Dispatches parsed commands: to the fast path, the MULTI queue, one slot, several slots, or the
-//! server commands.
+//! Dispatches the commands that cannot take the fast path: to the MULTI queue, one slot, several
+//! slots, or the server commands.
 
 pub(crate) mod moved;
 mod multi;
@@ -15,20 +15,20 @@ use piccolo_command::databases::{self, SEVERAL_SLOTS};
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Place, SessionCommand, Sweep};
-use piccolo_resp::{Args, Span};
+use piccolo_resp::Args;
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
 use super::Clients;
 use super::batch::{Item, Rejection};
-use super::connection::Connection;
-use super::invocation::{DispatchResult, Invocation};
+use super::connection::{Connection, Connections};
 use super::session::ListenerKind;
+use super::task_runner::begin_task;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::slots::Slots;
-use crate::shard::slots::fast_path::{Call, Siblings, run_at_sibling};
 use crate::shard::task;
 use crate::shard::task::{
     CrossSlot, SlotQuery, SlotQueryKind, SlotRequest, Split, Task, Transaction,
@@ -39,65 +39,54 @@ use crate::stats::calls::CallResult;
 use moved::command_routing_error;
 use sweeps::{sweep_kind, swept_slots};
 
-impl Clients {
-    /// Executes commands as long as each can take the fast path, in this shard or in an idle
-    /// sibling. Returns how many were executed.
-    #[inline]
-    pub(crate) fn run_fast_path(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
-        items: &[Item],
-        spans: &[Span],
-        siblings: &mut dyn Siblings,
-    ) -> usize {
-        let Some(connection) = self.connections.get_mut(connection_id) else { return items.len() };
-        let Connection { inbox, outbox, session, turn_output_limit, .. } = connection;
-        if !session.allows_fast_path() {
-            return 0;
-        }
-        let (unread, mut last) = (inbox.unread(), None);
-        let (ShardEnv { context, lender, .. }, mut done) = (env, 0);
-        for item in items {
-            let (Some(key_location), Ok(command)) = (item.key_location, &item.command) else {
-                break;
-            };
-            if outbox.exceeds(*turn_output_limit) || matches!(command.place, Place::Script(_)) {
-                break;
+/// A command that cannot take the fast path.
+#[derive(Clone, Copy)]
+pub(crate) struct Invocation<'a> {
+    pub(crate) connection_id: ConnectionId,
+    pub(crate) command: &'static Command,
+    pub(crate) args: Args<'a>,
+    /// The slot of all its keys, if they are known to share one.
+    pub(crate) slot: Option<Slot>,
+    /// The whole command in RESP.
+    pub(crate) body: &'a [u8],
+}
+
+/// The result of dispatching a command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DispatchResult {
+    /// It is answered, or has a position in the reply order.
+    Taken,
+    /// It must wait for earlier commands, and is parsed again later.
+    Waits,
+    /// It is about the connection, the node or the cluster.
+    ForServer(SessionCommand),
+}
+
+impl DispatchResult {
+    fn of(is_taken: bool) -> Self {
+        if is_taken { Self::Taken } else { Self::Waits }
+    }
+}
+
+impl Invocation<'_> {
+    /// The single slot that answers the command in `database`, if there is one.
+    fn slot_in(&self, database: Database) -> Option<Slot> {
+        match self.command.place {
+            Place::Slot(_) | Place::Split(..) | Place::Across(_) => {
+                self.slot_of(self.command.keys(&self.args), database)
             }
-            let args = Args::new(unread, item.spans_of(spans))
-                .with_hash(u16::from(command.keys.first), key_location.hash);
-            let call =
-                Call { command, args, slot: key_location.slot, database: session.database, lender };
-            let start = outbox.bytes.len();
-            let mut reply = outbox.reply(session.resp3);
-            let is_executed = if let Some(slot_index) = key_location.slot_index {
-                slots.run_fast_path(context, slot_index as usize, context.now, &call, &mut reply)
-            } else {
-                let sibling = slots.partition.sibling_of(key_location.slot);
-                sibling.is_some_and(|at| run_at_sibling(siblings, at, context, &call, &mut reply))
-            };
-            if !is_executed {
-                break;
-            }
-            match outbox.bytes.get(start) {
-                Some(b'-') => {
-                    context.counters.calls.count_error(command.number, &outbox.bytes[start..]);
-                }
-                _ => context.counters.calls.count_ok(command.number),
-            }
-            (done, last) = (done + 1, Some(*command));
+            Place::Sweep(sweep) if sweep != Sweep::FlushAll => database.slot(),
+            _ => None,
         }
-        if let Some(command) = last {
-            context.counters.commands += done as u64;
-            session.last_command = command.name;
-            session.active = context.now.moment;
-            session.grow_read_ahead();
-        }
-        done
     }
 
+    /// The slot that the keys at these indices share.
+    fn slot_of(&self, keys: impl Iterator<Item = usize>, database: Database) -> Option<Slot> {
+        super::batch::slot_of_all(keys, database, &self.args).map(|(slot, _)| slot)
+    }
+}
+
+impl Clients {
     /// Starts a command that cannot take the fast path. Continues with the command and its inbox,
     /// which is taken out until [`Self::end_command`]. Breaks with true if the command is rejected,
     /// and with false if it must wait.
@@ -143,13 +132,13 @@ impl Clients {
             return;
         };
         let text = session.refuse(rejection);
-        self.send_error(connection_id, &text);
+        self.connections.send_error(connection_id, &text);
         context.counters.calls.count(OTHER, CallResult::Error);
         if let Some(session) = self.connections.session(connection_id) {
             session.end_skip();
         }
         if matches!(rejection, Rejection::Protocol { .. }) {
-            self.close_after_replies(connection_id);
+            self.connections.close_after_replies(connection_id);
         }
     }
 
@@ -186,13 +175,13 @@ impl Clients {
             return DispatchResult::Taken;
         };
         if !session.authenticated && !command.flags.contains(Flags::NO_AUTH) {
-            return self.deny(connection_id, "NOAUTH Authentication required.");
+            return deny(&mut self.connections, connection_id, "NOAUTH Authentication required.");
         }
         if env.context.is_replaying_wal() && !command.flags.contains(Flags::LOADING) {
             let error = "LOADING this node is replaying its WAL or looking for its cluster";
-            return self.deny(connection_id, error);
+            return deny(&mut self.connections, connection_id, error);
         }
-        if !session.admits(outbox.unsent_bytes(), self.requests.is_full()) {
+        if !session.admits(outbox.unsent_bytes(), self.forwarder.is_full()) {
             return DispatchResult::Waits;
         }
         let (listener_kind, database) = (session.listener_kind, session.next_database());
@@ -200,7 +189,11 @@ impl Clients {
         if !env.context.members.all_support_databases()
             && databases::needs_databases_feature(command, &call.args)
         {
-            return self.deny(connection_id, &ClusterError::OldMember.to_string());
+            return deny(
+                &mut self.connections,
+                connection_id,
+                &ClusterError::OldMember.to_string(),
+            );
         }
         let slot =
             call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
@@ -210,13 +203,15 @@ impl Clients {
             Place::Texts(which) if !(is_queued && command.is_refused_in_multi()) => {
                 self.dispatch_script_command(slots, env, call, which)
             }
-            _ if is_queued => self.queue(slots, &env.context, call, Vec::new()),
+            _ if is_queued => {
+                multi::queue(&mut self.connections, slots, &env.context, call, Vec::new())
+            }
             _ => self.route(slots, env, call, listener_kind, database),
         }
     }
 
     /// Routes a command to where it executes.
-    pub(super) fn route(
+    fn route(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -231,7 +226,7 @@ impl Clients {
             && let Some(text) =
                 command_routing_error(slots, context, listener_kind, slot, command, args)
         {
-            return self.deny(connection_id, &text);
+            return deny(&mut self.connections, connection_id, &text);
         }
         let taken = match (command.place, slot) {
             (Place::Session(which), _) => return DispatchResult::ForServer(which),
@@ -246,7 +241,9 @@ impl Clients {
                     args.get(1),
                     true,
                 );
-                self.begin_task(&mut env.context, connection_id, || Task::SlotQuery(all))
+                begin_task(&mut self.connections, &mut env.context, connection_id, || {
+                    Task::SlotQuery(all)
+                })
             }
             (Place::Sweep(sweep), None) => match sweep_kind(context, sweep, args) {
                 Ok(kind) => {
@@ -255,43 +252,53 @@ impl Clients {
                         database,
                         swept_slots(slots, context, listener_kind),
                     );
-                    self.begin_task(&mut env.context, connection_id, || Task::Sweep(sweep))
+                    begin_task(&mut self.connections, &mut env.context, connection_id, || {
+                        Task::Sweep(sweep)
+                    })
                 }
-                Err(text) => return self.deny(connection_id, text),
+                Err(text) => return deny(&mut self.connections, connection_id, text),
             },
             (_, Some(slot)) => {
                 let (kind, write) = (RequestKind::Command, command.is_write());
                 let request =
                     SlotRequest { part: 0, slot, database, kind, write, body: Cow::Borrowed(body) };
-                self.forward_in_order(slots, env, connection_id, request)
+                self.forwarder.forward_in_order(
+                    &mut self.connections,
+                    slots,
+                    env,
+                    connection_id,
+                    request,
+                )
             }
             (Place::Split(_, merge), None) => {
                 if let Some(text) = slots.early_refusal(context, command, None, args) {
-                    return self.deny(connection_id, text);
+                    return deny(&mut self.connections, connection_id, text);
                 }
                 let bytes_max = self.connections.budget.bytes_max();
                 let split = || Split::new(command, merge, database, args, &env.lender, bytes_max);
-                self.begin_task(&mut env.context, connection_id, || Task::Split(split()))
+                begin_task(&mut self.connections, &mut env.context, connection_id, || {
+                    Task::Split(split())
+                })
             }
             (_, None) => {
                 let Some(how) = CrossSlotStrategy::of(command) else {
-                    return self.deny(connection_id, SEVERAL_SLOTS);
+                    return deny(&mut self.connections, connection_id, SEVERAL_SLOTS);
                 };
                 let cross_slot = || Task::CrossSlot(CrossSlot::new(command, how, database, args));
-                self.begin_task(&mut env.context, connection_id, cross_slot)
+                begin_task(&mut self.connections, &mut env.context, connection_id, cross_slot)
             }
         };
         DispatchResult::of(taken)
     }
+}
 
-    /// Refuses a command with an error, and makes the open transaction fail, if any.
-    pub(super) fn deny(&mut self, connection_id: ConnectionId, text: &str) -> DispatchResult {
-        if let Some(session) = self.connections.session(connection_id) {
-            session.transaction.iter_mut().for_each(Transaction::fail);
-        }
-        self.send_error(connection_id, text);
-        DispatchResult::Taken
+/// Refuses a command with an error, and makes the open transaction fail, if any.
+fn deny(connections: &mut Connections, connection_id: ConnectionId, text: &str) -> DispatchResult {
+    if let Some(session) = connections.session(connection_id) {
+        session.transaction.iter_mut().for_each(Transaction::fail);
     }
+    connections.send_error(connection_id, text);
+    DispatchResult::Taken
 }
 
 /// Commands that MULTI does not queue.

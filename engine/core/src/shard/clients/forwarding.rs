@@ -1,7 +1,6 @@
 //! Forwards commands to the leader of their slot: this shard, a sibling or a peer. A command is
 //! retried after a redirect, and after a node failure if that is safe.
 
-pub(super) mod fetches;
 mod long_replies;
 mod mixed_versions;
 pub(super) mod requests;
@@ -16,10 +15,11 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::{Outcome, RequestKind};
 use piccolo_schema::slot_message::Route;
+use piccolo_schema::time::Moment;
 use piccolo_store::LONG_VALUE_BYTES_MIN;
 
-use super::Clients;
-use super::reply_order::{ReplyState, ReplyTo, SentCommand};
+use super::connection::Connections;
+use super::reply_order::{ReplyOrder, ReplyState, ReplyTo, SentCommand};
 use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -30,17 +30,55 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KEY_COUNT_WAIT, KeyCounts, SlotRequest};
 use crate::shard::transport::ConnectionId;
-use requests::{LeaderWait, PendingRequest, RETRY, RequestPaths};
+use long_replies::Fetches;
+use requests::{LeaderWait, PendingRequest, RETRY, RequestPaths, Requests};
 
-impl Clients {
+/// Sends the commands of this shard's clients to slots, and delivers the answers.
+#[derive(Debug, Default)]
+pub(crate) struct Forwarder {
+    requests: Requests,
+    fetches: Fetches,
+}
+
+impl Forwarder {
     pub(crate) fn set_leader_wait(&mut self, wait: Duration) {
         self.requests.leader_wait = LeaderWait(wait);
+    }
+
+    /// Number of unanswered requests.
+    #[inline]
+    pub(super) fn pending(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Whether the unanswered requests exceed the shard's limit (backpressure).
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.requests.is_full()
+    }
+
+    /// When the next retry or scan for overdue requests is due.
+    pub(super) fn deadline(&self) -> Moment {
+        self.requests.deadline()
+    }
+
+    /// Frees the capacity that a burst of requests left behind.
+    pub(super) fn shrink(&mut self) {
+        self.requests.shrink();
+    }
+
+    /// Declines the long replies that peers hold for a client that has disconnected.
+    pub(super) fn decline_offers(&mut self, env: &mut ShardEnv, replies: &ReplyOrder) {
+        for offer in replies.offers() {
+            self.cancel_request(env, offer.id);
+        }
     }
 
     /// Forwards a command whose slot may be led elsewhere, or which follows a pending reply.
     /// Returns false if it must wait so as not to overtake an earlier command.
     pub(super) fn forward_in_order(
         &mut self,
+        connections: &mut Connections,
         slots: &mut Slots,
         env: &mut ShardEnv,
         connection_id: ConnectionId,
@@ -55,7 +93,7 @@ impl Clients {
         let sent_command =
             SentCommand { slot, to, fence, bytes: request.body.len(), is_quick, write };
         let reroutings = slots.routes.destination_changes() + self.requests.rounds.ended;
-        let Some(session) = self.connections.session(connection_id) else { return true };
+        let Some(session) = connections.session(connection_id) else { return true };
         if session.replies.overtakes(&sent_command, reroutings) {
             session.pause = Pause::UntilAnswered;
             return false;
@@ -64,19 +102,27 @@ impl Clients {
             session.replies.reroutings_seen = reroutings;
         }
         let resp3 = session.resp3;
-        let reply_seq = self.reserve_reply(
+        let reply_seq = connections.reserve_reply(
             &mut env.context,
             connection_id,
             ReplyState::Waiting,
             Some(sent_command),
         );
-        self.request(slots, env, request, resp3, ReplyTo { connection_id, reply_seq, part: 0 });
+        self.forward(
+            connections,
+            slots,
+            env,
+            request,
+            resp3,
+            ReplyTo { connection_id, reply_seq, part: 0 },
+        );
         true
     }
 
     /// Sends a request to the slot's leader, now or once the leader is known.
-    pub(super) fn request(
+    pub(super) fn forward(
         &mut self,
+        connections: &mut Connections,
         slots: &mut Slots,
         env: &mut ShardEnv,
         request: SlotRequest<'_>,
@@ -97,13 +143,14 @@ impl Clients {
         let head =
             WorkHeader { slot, database, kind, resp3, fence: 0, source: env.source(), deadline };
         let id = self.requests.insert(PendingRequest::new(head, write, body, reply_to));
-        self.send(slots, env, id, None);
+        self.send(connections, slots, env, id, None);
     }
 
     /// Sends a request to the presumed leader of its slot, or parks it. A retry passes the `paths`
     /// of the requests in flight; on the first attempt the session has already checked the order.
     fn send(
         &mut self,
+        connections: &mut Connections,
         slots: &mut Slots,
         env: &mut ShardEnv,
         id: u64,
@@ -112,10 +159,10 @@ impl Clients {
         let Some(request) = self.requests.get(id) else { return };
         if request.head.database != Database::FIRST && !env.context.members.all_support_databases()
         {
-            return self.fail(&mut env.context, id, ClusterError::OldMember);
+            return self.fail(connections, &mut env.context, id, ClusterError::OldMember);
         }
         if request.may_apply_partially(&env.context) {
-            return self.fail(&mut env.context, id, ClusterError::NoCollections);
+            return self.fail(connections, &mut env.context, id, ClusterError::NoCollections);
         }
         let (slot, seq, bytes) = (request.head.slot, request.seq, request.body.len());
         let to = slots.destination(&env.context, slot, bytes);
@@ -135,34 +182,50 @@ impl Clients {
         if let Some(paths) = paths {
             paths.note(slot, seq, (to, fence));
             let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
-            if let Some(session) = self.connections.session(connection_id) {
+            if let Some(session) = connections.session(connection_id) {
                 session.replies.note_resent(reply_seq, to);
             }
         }
         if bytes > BODY_BYTES_MAX && matches!(to, Destination::Peer(..)) {
-            return self.fail(&mut env.context, id, ClusterError::RequestTooLong(bytes));
+            return self.fail(
+                connections,
+                &mut env.context,
+                id,
+                ClusterError::RequestTooLong(bytes),
+            );
         }
         let Some(request) = self.requests.get_mut(id) else { return };
         (request.to, request.head.fence) = (Some(to), fence);
         transmit(slots, env, id, request);
-        self.deliver_own_answers(slots, env);
+        self.deliver_own_answers(connections, slots, env);
     }
 
     /// Delivers the answers of this shard's slots to this shard's clients.
     #[inline]
-    pub(crate) fn deliver_own_answers(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn deliver_own_answers(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
         while env.mesh.has_own_answers() {
             let answers = env.mesh.take_own_answers();
-            self.on_answers(slots, env, &answers);
+            self.on_answers(connections, slots, env, &answers);
             env.mesh.recycle_own_answers(answers);
         }
     }
 
     /// Handles a shard's answers. Answers to requests from peers are passed on to those peers.
-    pub(crate) fn on_answers(&mut self, slots: &mut Slots, env: &mut ShardEnv, answers: &Answers) {
+    pub(crate) fn on_answers(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        answers: &Answers,
+    ) {
         for (address, answer) in answers.iter() {
             match address {
-                ReturnAddress::Own(id) => self.on_answer(slots, env, id, answer),
+                ReturnAddress::Own(id) => self.on_answer(connections, slots, env, id, answer),
                 ReturnAddress::Link(link, id) => env.peers.answer(link, id, answer),
             }
         }
@@ -171,6 +234,7 @@ impl Clients {
     /// Handles the answer to one of this shard's requests.
     pub(crate) fn on_answer(
         &mut self,
+        connections: &mut Connections,
         slots: &mut Slots,
         env: &mut ShardEnv,
         id: u64,
@@ -181,16 +245,16 @@ impl Clients {
                 let Some(request) = self.requests.remove(id) else { return };
                 if request.is_rejected_by_old_member(reply) {
                     let refusal = ClusterError::NoCollections.reply();
-                    return self.deliver(&mut env.context, request.reply_to, &refusal);
+                    return connections.deliver(&mut env.context, request.reply_to, &refusal);
                 }
-                self.deliver(&mut env.context, request.reply_to, reply);
+                connections.deliver(&mut env.context, request.reply_to, reply);
             }
             Answer::Value(value) => {
                 let Some(request) = self.requests.remove(id) else { return };
-                self.deliver_value(&mut env.context, request.reply_to, value);
+                connections.deliver_value(&mut env.context, request.reply_to, value);
             }
             Answer::Outcome(Outcome::Bounced(route)) => self.on_redirect(slots, env, id, &route),
-            Answer::Outcome(Outcome::Unknown) => self.lost(&mut env.context, id),
+            Answer::Outcome(Outcome::Unknown) => self.fail_lost(connections, &mut env.context, id),
         }
     }
 
@@ -209,27 +273,44 @@ impl Clients {
     }
 
     /// Fails a request whose answer will never arrive.
-    fn lost(&mut self, context: &mut Context, id: u64) {
+    fn fail_lost(&mut self, connections: &mut Connections, context: &mut Context, id: u64) {
         let write = self.requests.get(id).is_some_and(|request| request.write);
-        self.fail(context, id, if write { ClusterError::Unknown } else { ClusterError::ReadLost });
+        self.fail(
+            connections,
+            context,
+            id,
+            if write { ClusterError::Unknown } else { ClusterError::ReadLost },
+        );
     }
 
-    fn fail(&mut self, context: &mut Context, id: u64, error: ClusterError) {
+    fn fail(
+        &mut self,
+        connections: &mut Connections,
+        context: &mut Context,
+        id: u64,
+        error: ClusterError,
+    ) {
         if let Some(request) = self.requests.remove(id) {
-            self.deliver(context, request.reply_to, &error.reply());
+            connections.deliver(context, request.reply_to, &error.reply());
         }
     }
 
     /// A link is gone: the outcome of its writes is unknown, and its reads are retried. A read
     /// fails instead if its client sent a write on the slot behind it: a retry might see that.
-    pub(crate) fn on_link_lost(&mut self, env: &mut ShardEnv, node: NodeId, lane: Lane) {
+    pub(crate) fn on_link_lost(
+        &mut self,
+        connections: &mut Connections,
+        env: &mut ShardEnv,
+        node: NodeId,
+        lane: Lane,
+    ) {
         let lost_link = Some(Destination::Peer(node, lane));
         let last_reads = BTreeSet::from_iter(self.requests.last_reads_at(node));
         for id in self.requests.ids(|request| request.to == lost_link) {
-            if last_reads.contains(&id) && !self.has_client_moved_on(id) {
+            if last_reads.contains(&id) && !self.has_client_moved_on(connections, id) {
                 self.retry_read(env, id);
             } else {
-                self.lost(&mut env.context, id);
+                self.fail_lost(connections, &mut env.context, id);
             }
         }
     }
@@ -237,9 +318,14 @@ impl Clients {
     /// Retries the reads at a node that has become silent, since other nodes may now lead its
     /// slots. Writes keep waiting, because the node may recover and answer. So do reads that
     /// precede a write of the same client, or they could run after that write.
-    pub(crate) fn retry_reads_at(&mut self, env: &mut ShardEnv, node: NodeId) {
+    pub(crate) fn retry_reads_at(
+        &mut self,
+        connections: &Connections,
+        env: &mut ShardEnv,
+        node: NodeId,
+    ) {
         for id in self.requests.last_reads_at(node) {
-            if !self.has_client_moved_on(id) {
+            if !self.has_client_moved_on(connections, id) {
                 self.retry_read(env, id);
             }
         }
@@ -252,13 +338,13 @@ impl Clients {
 
     /// Whether a read was executed and its client has since moved on to another command on the
     /// slot. A retry might then see that command's effect.
-    fn has_client_moved_on(&self, id: u64) -> bool {
+    fn has_client_moved_on(&self, connections: &Connections, id: u64) -> bool {
         let Some(request) = self.requests.get(id).filter(|request| request.incoming.is_some())
         else {
             return false;
         };
         let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
-        let client = self.connections.get(connection_id);
+        let client = connections.get(connection_id);
         client
             .is_some_and(|client| client.session.replies.has_moved_on(reply_seq, request.head.slot))
     }
@@ -279,14 +365,24 @@ impl Clients {
 
     /// Retries parked requests in their original order, and times out overdue requests.
     #[inline]
-    pub(crate) fn tick_requests(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn tick_requests(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
         if !self.requests.is_idle() {
-            self.send_parked(slots, env);
-            self.time_out_overdue(env);
+            self.send_parked(connections, slots, env);
+            self.time_out_overdue(connections, env);
         }
     }
 
-    fn send_parked(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    fn send_parked(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
         let due = self.requests.parked_due(env.context.now.moment);
         if due.is_empty() {
             return;
@@ -294,12 +390,12 @@ impl Clients {
         let mut paths = self.requests.paths(&due);
         for slot in due {
             for id in self.requests.unpark(slot) {
-                self.send(slots, env, id, Some(&mut paths));
+                self.send(connections, slots, env, id, Some(&mut paths));
             }
         }
     }
 
-    fn time_out_overdue(&mut self, env: &mut ShardEnv) {
+    fn time_out_overdue(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
         for id in self.requests.overdue(env.context.now.moment) {
             let Some(request) = self.cancel_request(env, id) else { continue };
             let error = if request.to.is_some() && request.write {
@@ -307,7 +403,7 @@ impl Clients {
             } else {
                 ClusterError::NotServed(request.head.slot)
             };
-            self.deliver(&mut env.context, request.reply_to, &error.reply());
+            connections.deliver(&mut env.context, request.reply_to, &error.reply());
         }
     }
 }

@@ -6,8 +6,25 @@
 mod answer;
 mod fast_path;
 mod frames;
-mod polls;
 mod replies;
 mod requests;
-mod scan;
-pub(super) mod state;
+pub(super) mod session;
+
+use super::backpressure::Backpressure;
+use super::connection::Connections;
+use super::forwarding::Forwarder;
+use super::task_runner::TaskRunner;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+/// Serves the input of one native client: its connection, and the parts that its requests use.
+pub(super) struct NativeCall<'a> {
+    pub(super) connection_id: ConnectionId,
+    pub(super) connections: &'a mut Connections,
+    pub(super) backpressure: &'a mut Backpressure,
+    pub(super) forwarder: &'a mut Forwarder,
+    pub(super) tasks: &'a mut TaskRunner,
+    pub(super) slots: &'a mut Slots,
+    pub(super) env: &'a mut ShardEnv,
+}

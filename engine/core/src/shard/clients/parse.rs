@@ -45,7 +45,7 @@ impl Clients {
         connection_id: ConnectionId,
         batch: &mut Batch,
     ) -> bool {
-        let (limits, paused) = (context.settings.limits, self.pause);
+        let (limits, paused) = (context.settings.limits, self.backpressure.pause);
         let Some(connection) = self.connections.get_mut(connection_id) else { return true };
         let Connection { inbox, outbox, session, closing, .. } = connection;
         if *closing || !session.try_resume() || outbox.is_full() {
@@ -65,9 +65,9 @@ impl Clients {
                     let args = Args::new(unread, &batch.spans[first..first + arguments]);
                     let command = match known {
                         Some(command) => command::check_key_length(command, &args),
-                        None => resolve(&mut batch.opening, unread, at, &args),
+                        None => resolve(&mut batch.prefix, unread, at, &args),
                     }
-                    .map_err(|refuse| Box::new(Rejection::Command(refuse)));
+                    .map_err(|error| Box::new(Rejection::Command(error)));
                     if paused
                         .is_some_and(|paused| paused.blocks_command(&command, session, at == 0))
                     {
@@ -90,7 +90,7 @@ impl Clients {
                 Ok(Parsed::Incomplete { .. }) if at > 0 => return true,
                 Ok(Parsed::Incomplete { bytes_wanted }) => {
                     let bytes = inbox.len() + bytes_wanted;
-                    self.input_limiter.reserve(connection_id, inbox, bytes);
+                    self.backpressure.input_limiter.reserve(connection_id, inbox, bytes);
                     return true;
                 }
                 Ok(Parsed::Rewritten { .. }) | Err(_) if at > 0 => {
@@ -144,7 +144,7 @@ impl Clients {
         context.slowlog.record_client_command(connection_id);
         if let Some(connection) = self.connections.get_mut(connection_id) {
             if connection.inbox.is_long() {
-                self.input_limiter.remove(connection_id);
+                self.backpressure.input_limiter.remove(connection_id);
             }
             connection.inbox.consume_command(last.start as usize..last.end as usize);
             self.connections.mark_dirty(connection_id);

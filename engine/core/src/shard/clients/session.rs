@@ -11,7 +11,7 @@ use piccolo_schema::kv::PREFACE;
 use piccolo_schema::time::Moment;
 
 use super::batch::{BATCH_COMMANDS_MAX, Rejection};
-use super::native::state::NativeSession;
+use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
 use crate::shard::context::settings::Settings;
 use crate::shard::task::{Transaction, WatchList};

@@ -3,7 +3,11 @@
 
 pub(super) mod queue;
 
-use super::Clients;
+use slab::Slab;
+
+use super::connection::Connections;
+use super::forwarding::Forwarder;
+use super::forwarding::requests::CAPACITY_KEPT;
 use super::reply_order::{ReplyState, ReplyTo};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -11,63 +15,102 @@ use crate::shard::slots::Slots;
 use crate::shard::task::{Broadcast, ReplyFormat, ScriptTexts, Task, TextOperation};
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
+use queue::{TaskEvent, TaskQueue};
 
-impl Clients {
-    /// Starts a task if all earlier commands are answered, or else returns false. Later commands
-    /// wait until the task is done.
-    pub(crate) fn begin_task(
-        &mut self,
-        context: &mut Context,
-        connection_id: ConnectionId,
-        make: impl FnOnce() -> Task,
-    ) -> bool {
-        let Some(session) = self.connections.session(connection_id) else { return true };
-        if !session.pause_until_answered() {
-            return false;
+/// Drives the tasks of a shard's clients. A task is stored in its client's reply order.
+#[derive(Debug, Default)]
+pub(crate) struct TaskRunner {
+    /// Tasks that continue in the next turn.
+    yielded: Vec<TaskEvent>,
+    /// The reply that each unanswered shard request belongs to, by request id.
+    shard_requests: Slab<ReplyTo>,
+}
+
+impl TaskRunner {
+    #[inline]
+    pub(super) fn is_idle(&self, queue: &TaskQueue) -> bool {
+        queue.events.is_empty() && self.yielded.is_empty()
+    }
+
+    /// Makes the tasks that yielded in the last turn runnable.
+    #[inline]
+    pub(super) fn wake(&mut self, queue: &mut TaskQueue) {
+        if !self.yielded.is_empty() {
+            queue.events.extend(self.yielded.drain(..));
         }
-        let reply_seq =
-            self.reserve_reply(context, connection_id, ReplyState::Task(Box::new(make())), None);
-        self.tasks.events.push_back((connection_id, reply_seq, None));
-        true
+    }
+
+    /// Frees the capacity that a burst of events left behind.
+    pub(super) fn shrink(&mut self, queue: &mut TaskQueue) {
+        queue.events.shrink_to(CAPACITY_KEPT.max(2 * queue.events.len()));
+        self.yielded.shrink_to(CAPACITY_KEPT.max(2 * self.yielded.len()));
     }
 
     /// Starts a task that collects an answer from every shard of the node. Returns the request id
     /// for each shard; `None` if the command must wait.
     pub(crate) fn begin_broadcast(
         &mut self,
+        connections: &mut Connections,
         context: &mut Context,
         connection_id: ConnectionId,
         format: ReplyFormat,
     ) -> Option<Vec<usize>> {
-        self.connections.session(connection_id)?.pause_until_answered().then(|| {
+        connections.session(connection_id)?.pause_until_answered().then(|| {
             let task = Task::Broadcast(Broadcast::new(context.shards.into(), format));
-            let reply_seq =
-                self.reserve_reply(context, connection_id, ReplyState::Task(Box::new(task)), None);
+            let reply_seq = connections.reserve_reply(
+                context,
+                connection_id,
+                ReplyState::Task(Box::new(task)),
+                None,
+            );
             let to = ReplyTo { connection_id, reply_seq, part: 0 };
-            (0..context.shards).map(|_| self.tasks.shard_requests.insert(to)).collect()
+            (0..context.shards).map(|_| self.shard_requests.insert(to)).collect()
         })
     }
 
-    pub(crate) fn on_shard_answer(&mut self, request_id: usize, answer: &[u8]) {
-        if let Some(to) = self.tasks.shard_requests.try_remove(request_id) {
-            self.tasks.push_answer(to, answer);
+    /// Handles a shard's answer to a broadcast.
+    pub(crate) fn on_shard_answer(
+        &mut self,
+        connections: &mut Connections,
+        request_id: usize,
+        answer: &[u8],
+    ) {
+        if let Some(to) = self.shard_requests.try_remove(request_id) {
+            connections.task_queue.push_answer(to, answer);
         }
     }
 
     /// Passes answers to tasks and sends their next requests, until no task can progress.
     #[inline]
-    pub(crate) fn run_tasks(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        while !self.tasks.events.is_empty() {
-            self.run_next_task(slots, env);
+    pub(crate) fn run(
+        &mut self,
+        connections: &mut Connections,
+        forwarder: &mut Forwarder,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
+        while !connections.task_queue.events.is_empty() {
+            self.run_next(connections, forwarder, slots, env);
         }
     }
 
-    fn run_next_task(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        let Some((connection_id, reply_seq, input)) = self.tasks.events.pop_front() else { return };
+    fn run_next(
+        &mut self,
+        connections: &mut Connections,
+        forwarder: &mut Forwarder,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
+        let Some((connection_id, reply_seq, input)) = connections.task_queue.events.pop_front()
+        else {
+            return;
+        };
         if let Some((_, answer)) = &input {
-            self.connections.add_gathered_bytes(connection_id, answer.len());
+            connections.add_gathered_bytes(connection_id, answer.len());
         }
-        let Some((task, resp3)) = self.task(connection_id, reply_seq) else { return };
+        let Some((task, resp3)) = running_task(connections, connection_id, reply_seq) else {
+            return;
+        };
         match input {
             Some((part, answer)) => task.on_answer(part, &answer),
             None => task.begin_turn(),
@@ -82,58 +125,85 @@ impl Clients {
         let requests = task.poll();
         let (needs_next_turn, done) = (task.needs_next_turn(), task.is_done());
         if !task.keeps_answers()
-            && let Some(connection) = self.connections.get_mut(connection_id)
+            && let Some(connection) = connections.get_mut(connection_id)
         {
             connection.gathered_bytes = 0;
         }
         if needs_next_turn {
-            self.tasks.yielded.push((connection_id, reply_seq, None));
+            self.yielded.push((connection_id, reply_seq, None));
         }
         if done {
-            self.finish_task(&mut env.context, connection_id, reply_seq);
+            finish_task(connections, &mut env.context, connection_id, reply_seq);
             return;
         }
         for request in requests {
             let reply_to = ReplyTo { connection_id, reply_seq, part: request.part };
-            self.request(slots, env, request, resp3, reply_to);
+            forwarder.forward(connections, slots, env, request, resp3, reply_to);
         }
     }
+}
 
-    fn finish_task(&mut self, context: &mut Context, connection_id: ConnectionId, reply_seq: u64) {
-        self.tasks.orphans.remove(&(connection_id, reply_seq));
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
-        connection.gathered_bytes = 0;
-        let session = &mut connection.session;
-        let resp3 = session.resp3;
-        let Some(pending) = session.replies.pending(reply_seq) else { return };
-        let ReplyState::Task(task) = &mut pending.state else { return };
-        let bytes = task.take_reply(resp3);
-        if let Task::Exec(exec) = &**task {
-            session.database = exec.selected().unwrap_or(session.database);
-        }
-        let watched = match &mut **task {
-            Task::Watch(watch) if watch.error.is_none() => std::mem::take(&mut watch.keys),
-            _ => Vec::new(),
-        };
-        pending.count(context, CallResult::from_reply(&bytes));
-        session.replies.make_ready(reply_seq, bytes);
-        if !watched.is_empty() {
-            session.watched.add(watched);
-            self.connections.update_charge(connection_id);
-        }
-        self.flush_ready_replies(connection_id);
+/// Starts a task if all earlier commands are answered, or else returns false. Later commands
+/// wait until the task is done.
+pub(crate) fn begin_task(
+    connections: &mut Connections,
+    context: &mut Context,
+    connection_id: ConnectionId,
+    make: impl FnOnce() -> Task,
+) -> bool {
+    let Some(session) = connections.session(connection_id) else { return true };
+    if !session.pause_until_answered() {
+        return false;
     }
+    let reply_seq =
+        connections.reserve_reply(context, connection_id, ReplyState::Task(Box::new(make())), None);
+    connections.task_queue.events.push_back((connection_id, reply_seq, None));
+    true
+}
 
-    /// A running task, and whether its client speaks RESP3.
-    fn task(&mut self, connection_id: ConnectionId, reply_seq: u64) -> Option<(&mut Task, bool)> {
-        if let Some(task) = self.tasks.orphans.get_mut(&(connection_id, reply_seq)) {
-            return Some((task, false));
-        }
-        let session = self.connections.session(connection_id)?;
-        let resp3 = session.resp3;
-        match &mut session.replies.pending(reply_seq)?.state {
-            ReplyState::Task(task) => Some((task, resp3)),
-            _ => None,
-        }
+fn finish_task(
+    connections: &mut Connections,
+    context: &mut Context,
+    connection_id: ConnectionId,
+    reply_seq: u64,
+) {
+    connections.task_queue.orphans.remove(&(connection_id, reply_seq));
+    let Some(connection) = connections.get_mut(connection_id) else { return };
+    connection.gathered_bytes = 0;
+    let session = &mut connection.session;
+    let resp3 = session.resp3;
+    let Some(pending) = session.replies.pending(reply_seq) else { return };
+    let ReplyState::Task(task) = &mut pending.state else { return };
+    let bytes = task.take_reply(resp3);
+    if let Task::Exec(exec) = &**task {
+        session.database = exec.selected().unwrap_or(session.database);
+    }
+    let watched = match &mut **task {
+        Task::Watch(watch) if watch.error.is_none() => std::mem::take(&mut watch.keys),
+        _ => Vec::new(),
+    };
+    pending.count(context, CallResult::from_reply(&bytes));
+    session.replies.make_ready(reply_seq, bytes);
+    if !watched.is_empty() {
+        session.watched.add(watched);
+        connections.update_charge(connection_id);
+    }
+    connections.flush_ready_replies(connection_id);
+}
+
+/// A running task, and whether its client speaks RESP3.
+fn running_task(
+    connections: &mut Connections,
+    connection_id: ConnectionId,
+    reply_seq: u64,
+) -> Option<(&mut Task, bool)> {
+    if let Some(task) = connections.task_queue.orphans.get_mut(&(connection_id, reply_seq)) {
+        return Some((task, false));
+    }
+    let session = &mut connections.table.get_mut(connection_id)?.session;
+    let resp3 = session.resp3;
+    match &mut session.replies.pending(reply_seq)?.state {
+        ReplyState::Task(task) => Some((task, resp3)),
+        _ => None,
     }
 }

@@ -46,7 +46,7 @@ impl ServerCall<'_> {
             None => None,
         };
         if let Some((slot, query, is_led_here)) = query {
-            return self.clients.begin_task(&mut self.env.context, self.connection_id, || {
+            return self.begin_task(|| {
                 Task::SlotQuery(SlotQuery::new(slot, database, query, b"*", is_led_here))
             });
         }

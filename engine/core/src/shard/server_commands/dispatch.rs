@@ -6,12 +6,13 @@ use piccolo_schema::database::Database;
 
 use super::{ServerCommands, info};
 use crate::shard::clients::Clients;
-use crate::shard::clients::dispatch::select::selectable_database;
+use crate::shard::clients::dispatch::select::{select_database, selectable_database};
 use crate::shard::clients::session::ReplyMode;
+use crate::shard::clients::task_runner::begin_task;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
-use crate::shard::task::{ReplyFormat, WatchList};
+use crate::shard::task::{ReplyFormat, Task, WatchList};
 use crate::shard::transport::ConnectionId;
 
 /// One call of a server command: the calling client, and the parts of the shard that it borrows.
@@ -60,7 +61,7 @@ impl ServerCall<'_> {
             }
             C::Quit => {
                 self.send_ok();
-                self.clients.close_after_replies(self.connection_id);
+                self.clients.connections.close_after_replies(self.connection_id);
             }
             C::Client => return self.client(args),
             C::Configure => return self.configure(args),
@@ -70,7 +71,7 @@ impl ServerCall<'_> {
             C::Auth => self.auth(args),
             C::Select => self.select(args.get(1)),
             C::Reset => {
-                self.clients.select(self.connection_id, Database::FIRST);
+                select_database(&mut self.clients.connections, self.connection_id, Database::FIRST);
                 let open = self.env.context.settings.password.is_none();
                 self.send_reply(|reply| reply.status("RESET"));
                 if let Some(session) = self.clients.connections.session(self.connection_id) {
@@ -102,7 +103,7 @@ impl ServerCall<'_> {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         match selectable_database(&self.env.context, session.listener_kind, word) {
             Ok(database) => {
-                self.clients.select(self.connection_id, database);
+                select_database(&mut self.clients.connections, self.connection_id, database);
                 self.send_ok();
             }
             Err(text) => self.send_error(&text),
@@ -112,14 +113,18 @@ impl ServerCall<'_> {
     /// Sends a request to every shard of this node. Returns false if it must wait.
     pub(super) fn broadcast(&mut self, request: &ShardRequest, format: ReplyFormat) -> bool {
         let Self { connection_id, server_commands, clients, slots, env } = self;
-        let Some(request_ids) = clients.begin_broadcast(&mut env.context, *connection_id, format)
-        else {
+        let Some(request_ids) = clients.tasks.begin_broadcast(
+            &mut clients.connections,
+            &mut env.context,
+            *connection_id,
+            format,
+        ) else {
             return false;
         };
         for (shard, request_id) in (0..).zip(request_ids) {
             if shard == env.context.index {
                 let answer = server_commands.run_shard_request(clients, slots, env, request);
-                clients.on_shard_answer(request_id, &answer);
+                clients.tasks.on_shard_answer(&mut clients.connections, request_id, &answer);
             } else {
                 env.mesh.batch_for(shard).shard_requests.push((request_id, request.clone()));
             }
@@ -127,8 +132,13 @@ impl ServerCall<'_> {
         true
     }
 
+    /// Starts a task for the caller. Returns false if it must wait for earlier commands.
+    pub(super) fn begin_task(&mut self, make: impl FnOnce() -> Task) -> bool {
+        begin_task(&mut self.clients.connections, &mut self.env.context, self.connection_id, make)
+    }
+
     pub(super) fn send_reply(&mut self, write: impl FnOnce(&mut Reply<'_>)) {
-        self.clients.send_reply(self.connection_id, write);
+        self.clients.connections.send_reply(self.connection_id, write);
     }
 
     pub(super) fn send_ok(&mut self) {
@@ -136,6 +146,6 @@ impl ServerCall<'_> {
     }
 
     pub(super) fn send_error(&mut self, text: &str) {
-        self.clients.send_error(self.connection_id, text);
+        self.clients.connections.send_error(self.connection_id, text);
     }
 }

@@ -23,8 +23,7 @@ impl ServerCall<'_> {
         }
         let listener_kind = session.listener_kind;
         let info = self.keyspace_info(args, listener_kind);
-        self.clients
-            .begin_task(&mut self.env.context, self.connection_id, || Task::KeyspaceInfo(info))
+        self.begin_task(|| Task::KeyspaceInfo(info))
     }
 
     /// Counts the keys that DBSIZE counts at this port, but waits for no node known to be down.

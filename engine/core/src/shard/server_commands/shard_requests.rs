@@ -31,8 +31,10 @@ impl ServerCommands {
                 reply.bulk(lines.as_bytes());
             }
             ShardRequest::KillClients(filter) => reply.integer(kill(clients, env, filter)),
-            ShardRequest::PauseClients { until, all } => clients.pause(*until, *all),
-            ShardRequest::UnpauseClients => clients.unpause(context),
+            ShardRequest::PauseClients { until, all } => clients.backpressure.pause(*until, *all),
+            ShardRequest::UnpauseClients => {
+                clients.backpressure.unpause(&mut clients.connections, context);
+            }
             ShardRequest::ChangeSettings(settings) => {
                 for setting in settings {
                     context.change_setting(setting);
@@ -59,7 +61,7 @@ fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
     for (connection_id, is_caller) in &killed {
         if *is_caller {
             // The caller first gets the replies to this command and to earlier ones.
-            clients.close_after_replies(*connection_id);
+            clients.connections.close_after_replies(*connection_id);
         } else {
             clients.disconnect(env, *connection_id);
         }

@@ -15,7 +15,7 @@ impl ServerCall<'_> {
             Ok(()) => {
                 // No reply: as in Redis, the connection just closes.
                 self.env.context.actions.push_back(Action::Stop);
-                self.clients.close_after_replies(self.connection_id);
+                self.clients.connections.close_after_replies(self.connection_id);
             }
             Err(text) => self.send_error(text),
         }

@@ -99,8 +99,7 @@ impl ServerCall<'_> {
             }
         });
         exec.selects = transaction.selected;
-        let begun =
-            self.clients.begin_task(&mut self.env.context, self.connection_id, || Task::Exec(exec));
+        let begun = self.begin_task(|| Task::Exec(exec));
         self.clients.connections.add_gathered_bytes(self.connection_id, bytes);
         begun
     }
@@ -178,7 +177,7 @@ impl ServerCall<'_> {
         }
         let watched = |key: &[u8]| Watched { key: key.to_vec(), database, version: Version::ZERO };
         let watch = || Task::Watch(Watch::new(args.iter().skip(1).map(watched).collect()));
-        let begun = self.clients.begin_task(&mut self.env.context, self.connection_id, watch);
+        let begun = self.begin_task(watch);
         if begun {
             self.clients.connections.add_gathered_bytes(self.connection_id, bytes);
         }

@@ -223,7 +223,12 @@ fn a_read_is_not_retried_past_a_write() {
     }
     // `A` has executed all three, and `C` gets none of the replies in time.
     let shard = cluster.shard(C);
-    shard.clients.on_link_lost(&mut shard.env, A, Lane::Ordinary);
+    shard.clients.forwarder.on_link_lost(
+        &mut shard.clients.connections,
+        &mut shard.env,
+        A,
+        Lane::Ordinary,
+    );
     cluster.retry();
     let errors = [ClusterError::ReadLost, ClusterError::Unknown].map(|error| format!("-{error}"));
     assert_replies(&mut cluster, client, &[&errors[0], &errors[1], "$1", "1"]);

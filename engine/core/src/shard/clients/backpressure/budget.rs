@@ -2,11 +2,10 @@
 //! and watched keys.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use piccolo_resp::reply::REPLY_BYTES_MAX;
-use piccolo_schema::time::Moment;
 
+use crate::shard::clients::memory_release::MemoryRelease;
 use crate::stats::counters::SharedCounters;
 
 /// The error when the budget has no space for a queued command or watched key.
@@ -25,13 +24,6 @@ const MEMORY_LIMIT_DIVISOR: usize = 8;
 /// A client's memory is counted only from this size on. Most clients use less, which is negligible.
 pub(crate) const COUNTED_BYTES_MIN: usize = 16 << 10;
 
-/// Bytes that clients or entries must have freed before memory is returned to the OS. Returning it
-/// scans all of the shard's memory.
-const FREED_BYTES_MIN: usize = 64 << 20;
-
-/// Minimum time between two returns of memory to the OS.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
-
 /// One shard's view of the memory that the node's clients use.
 #[derive(Debug)]
 pub(crate) struct Budget {
@@ -42,12 +34,7 @@ pub(crate) struct Budget {
     pub(crate) bytes_max_override: Option<usize>,
     /// A client's memory grew while the budget was exhausted.
     pub(crate) is_overdrawn: bool,
-    /// Bytes that clients have freed since memory was last returned to the OS.
-    freed: usize,
-    /// Peak bytes of entries since memory was last returned to the OS.
-    entry_bytes_peak: usize,
-    /// When memory was last returned to the OS.
-    released_at: Moment,
+    pub(crate) release: MemoryRelease,
 }
 
 impl Budget {
@@ -59,9 +46,7 @@ impl Budget {
             #[cfg(test)]
             bytes_max_override: None,
             is_overdrawn: false,
-            freed: 0,
-            entry_bytes_peak: 0,
-            released_at: Moment(0),
+            release: MemoryRelease::default(),
         }
     }
 
@@ -105,19 +90,7 @@ impl Budget {
             charge.get_or_insert_with(new).set(bytes);
         }
         self.is_overdrawn |= bytes > before && self.bytes() > self.bytes_max();
-        self.freed += before.saturating_sub(bytes);
-    }
-
-    /// Whether to return freed memory to the OS now, given that entries use `entry_bytes`. A true
-    /// result resets the counts.
-    pub(crate) fn should_release_memory(&mut self, entry_bytes: usize, now: Moment) -> bool {
-        self.entry_bytes_peak = self.entry_bytes_peak.max(entry_bytes);
-        let freed = self.freed + self.entry_bytes_peak - entry_bytes;
-        let due = freed >= FREED_BYTES_MIN && now.since(self.released_at) >= RELEASE_INTERVAL;
-        if due {
-            (self.freed, self.entry_bytes_peak, self.released_at) = (0, entry_bytes, now);
-        }
-        due
+        self.release.on_freed(before.saturating_sub(bytes));
     }
 }
 
@@ -146,8 +119,6 @@ impl Drop for Charge {
 #[cfg(test)]
 mod tests {
     use piccolo_schema::time::Now;
-
-    use super::*;
 
     use crate::shard::testing::{connect, exchange, leader, lookups, pair};
     use crate::shard::transport::ConnectionId;
@@ -193,7 +164,7 @@ mod tests {
             let unsent = shard.output(client).len();
             shard.sent(client, unsent);
         }
-        assert_eq!(counted(&shard), 0, "all is read, or given back");
+        assert_eq!(counted(&shard), 0, "every reply is read or freed");
     }
 
     /// Two clients share each version of an entry that is overwritten repeatedly.
@@ -260,25 +231,13 @@ mod tests {
         assert!(done && (1_200_000..1_300_000).contains(&bytes), "{bytes} bytes");
         assert_eq!(watch(client, &keys[..5]), (true, false, bytes), "they are watched already");
         assert_eq!(watch(client, &keys[20..]), (false, true, bytes));
-        assert_eq!(watch(other, &[b"k".to_vec()]), (true, false, bytes), "it has few");
+        assert_eq!(
+            watch(other, &[b"k".to_vec()]),
+            (true, false, bytes),
+            "small clients are not refused"
+        );
         assert_eq!(round_trip(&mut shard, client, &[b"UNWATCH"]), b"+OK\r\n");
         assert_eq!(counted(&shard), 0);
-    }
-
-    #[test]
-    fn freed_memory_is_returned_to_the_os_once() {
-        let mut budget = Budget::new([SharedCounters::default()].into(), 0);
-        let at = |seconds| Moment(0) + Duration::from_secs(seconds);
-        let full = 3 * FREED_BYTES_MIN;
-        let mut releases =
-            |entry_bytes, seconds| budget.should_release_memory(entry_bytes, at(seconds));
-        assert!(!releases(full, 20) && !releases(full - FREED_BYTES_MIN / 2, 21), "little");
-        assert!(releases(FREED_BYTES_MIN, 22) && !releases(FREED_BYTES_MIN, 40), "once");
-        assert!(
-            !releases(full, 41) && releases(0, 42) && !releases(full, 43) && !releases(0, 44),
-            "not often"
-        );
-        assert!(releases(0, 52), "but in the end");
     }
 
     /// Ten thousand copies of a large value would exceed the memory of most machines.

@@ -171,7 +171,7 @@ mod tests {
         for connection_id in &connection_ids {
             limiter.record_progress(*connection_id, MIB);
         }
-        assert_eq!(admitted(&mut limiter, None), connection_ids, "whatever is still to come");
+        assert_eq!(admitted(&mut limiter, None), connection_ids, "announced bytes do not count");
         limiter.record_progress(connection_ids[3], 5 * MIB);
         assert_eq!(
             admitted(&mut limiter, Some(connection_ids[0])),
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(
             admitted(&mut limiter, Some(connection_ids[0])),
             [connection_ids[2]],
-            "its next has to wait"
+            "its next command waits"
         );
         for connection_id in &connection_ids {
             limiter.remove(*connection_id);
@@ -197,18 +197,18 @@ mod tests {
         let (mut limiter, connection_ids) = (InputLimiter::with_bytes(MIB), connection_ids(2));
         limiter.record_progress(connection_ids[0], MIB);
         assert!(limiter.admits(connection_ids[0], at(0), |_| true));
-        assert_eq!(limiter.stalled_connection(at(60), |_| true), None, "nobody waits");
+        assert_eq!(limiter.stalled_connection(at(60), |_| true), None, "no other upload waits");
         limiter.record_progress(connection_ids[1], 1);
-        assert_eq!(limiter.stalled_connection(at(64), |_| true), None, "not for long");
+        assert_eq!(limiter.stalled_connection(at(64), |_| true), None, "the interval is not over");
         limiter.record_progress(connection_ids[0], 5 * MIB);
-        assert_eq!(limiter.stalled_connection(at(66), |_| true), None, "enough has come");
+        assert_eq!(limiter.stalled_connection(at(66), |_| true), None, "enough bytes have arrived");
         limiter.record_progress(connection_ids[0], 5 * MIB + MIB / 2);
         assert_eq!(limiter.stalled_connection(at(70), |_| true), None);
         assert_eq!(limiter.stalled_connection(at(72), |_| true), Some(connection_ids[0]));
         assert_eq!(
             limiter.stalled_connection(at(72), |connection_id| connection_id != connection_ids[0]),
             None,
-            "it is not its fault"
+            "the connection is not being read"
         );
         assert!(
             limiter.admits(connection_ids[1], at(72), |connection_id| connection_id
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn long_commands_stay_within_the_memory_limit() {
         let mut shard = leader(Now::default());
-        shard.clients.input_limiter = InputLimiter::with_bytes(2 * MIB);
+        shard.clients.backpressure.input_limiter = InputLimiter::with_bytes(2 * MIB);
         let long = task::command(&[b"MSET", b"a", &vec![b'x'; 300_000], b"b", &vec![b'y'; MIB]]);
         let clients = [(); 9].map(|()| connect(&mut shard));
         let mut unread = clients.map(|_| &long[..]);
@@ -238,7 +238,7 @@ mod tests {
         let (mut most, mut millis) = (0, 0);
         while unread.iter().any(|unread| !unread.is_empty()) {
             millis += 10;
-            assert!(millis < 8_000, "somebody is always read, or cut off");
+            assert!(millis < 8_000, "some client is always read, or disconnected");
             let moment = Moment(0) + Duration::from_millis(millis);
             shard.set_now(Now { moment, ..Now::default() });
             for (connection_id, unread) in clients.iter().zip(&mut unread) {
@@ -253,7 +253,10 @@ mod tests {
         assert_eq!(got_ok.iter().filter(|got_ok| **got_ok).count(), 8);
         shard.closed(clients[4]);
         assert_eq!(
-            (shard.clients.input_limiter.bytes, shard.clients.input_limiter.uploads.len()),
+            (
+                shard.clients.backpressure.input_limiter.bytes,
+                shard.clients.backpressure.input_limiter.uploads.len()
+            ),
             (0, 0)
         );
     }
@@ -271,7 +274,7 @@ mod tests {
         while shard.output(connection_id).is_empty() {
             assert!(
                 shard.deadline() <= shard.env.context.now.moment,
-                "it goes on until it is done"
+                "a turn is due until the command is done"
             );
             shard.turn();
         }

@@ -1,4 +1,4 @@
-//! CLIENT PAUSE: the commands of this node's clients wait for a while.
+//! Pauses the commands of this node's clients: for CLIENT PAUSE, or while the disk is behind.
 
 use piccolo_command::{Command, Place, SessionCommand};
 use piccolo_schema::time::Moment;

@@ -1,16 +1,13 @@
-//! Disconnects clients that harm others: clients that do not read, use the largest part of an
+//! Finds clients that harm others: clients that do not read, use the largest part of an
 //! exhausted memory budget, or send a long command too slowly.
 
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
-use piccolo_store::allocator;
 
-use crate::shard::clients::Clients;
-use crate::shard::clients::connection::Connection;
+use super::input_limiter::InputLimiter;
+use crate::shard::clients::connection::{Connection, Connections};
 use crate::shard::context::Context;
-use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::OUTPUT_BYTES_MAX;
@@ -26,111 +23,75 @@ const READ_GRACE: Duration = Duration::from_secs(2);
 const CUT_OFF: &str = "ERR closing the connection: more than 64 MiB of replies were unread for 10 \
      s. Read while you write, or send fewer commands at once.";
 
-impl Clients {
-    /// Sends an error to clients that have left too many replies unread for too long, and then
-    /// disconnects them.
-    pub(crate) fn check_stalled_readers(&mut self, env: &mut ShardEnv) {
-        let (now, mut late, mut gone) = (env.context.now.moment, Vec::new(), Vec::new());
-        for connection in self.connections.iter_mut() {
+/// The clients that have left too many replies unread for too long.
+#[derive(Debug, Default)]
+pub(crate) struct StalledReaders {
+    /// To be [cut off](begin_cut_off).
+    pub(crate) stalled: Vec<ConnectionId>,
+    /// Cut off earlier and still not reading: to be disconnected.
+    pub(crate) expired: Vec<ConnectionId>,
+}
+
+impl StalledReaders {
+    pub(crate) fn find(connections: &mut Connections, now: Moment) -> Self {
+        let mut found = Self::default();
+        for connection in connections.iter_mut() {
             if let Some(since) = connection.cut_off_at {
-                gone.extend((now.since(since) > READ_GRACE).then_some(connection.id));
+                found.expired.extend((now.since(since) > READ_GRACE).then_some(connection.id));
             } else if is_stuck(connection, now) {
-                late.push(connection.id);
+                found.stalled.push(connection.id);
             }
         }
-        for connection_id in late {
-            self.begin_cut_off(env, connection_id);
-        }
-        for connection_id in gone {
-            self.disconnect(env, connection_id);
-        }
-    }
-
-    fn begin_cut_off(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
-        report(&mut env.context, connection, "does not read its replies");
-        if connection.session.native.is_some() {
-            // The native protocol has no final message for this case.
-            return self.disconnect(env, connection_id);
-        }
-        connection.cut_off_at = Some(env.context.now.moment);
-        connection.inbox = Inbox::default();
-        self.input_limiter.remove(connection_id);
-        self.send_error(connection_id, CUT_OFF);
-        self.close_after_replies(connection_id);
-    }
-
-    /// Disconnects a client whose stalled long command blocks the long commands of others.
-    pub(crate) fn check_slow_uploads(&mut self, env: &mut ShardEnv) {
-        let (connections, paused) = (&self.connections, self.pause.is_some());
-        let can_be_read = |connection_id| !paused && connections.can_be_read(connection_id);
-        let Some(connection_id) =
-            self.input_limiter.stalled_connection(env.context.now.moment, can_be_read)
-        else {
-            return;
-        };
-        self.cut_off(
-            env,
-            connection_id,
-            "sends a large command too slowly while other clients wait",
-        );
-    }
-
-    /// Enforces the budget at once if a client's memory grew while the budget was exhausted.
-    #[inline]
-    pub(crate) fn enforce_budget_if_overdrawn(&mut self, slots: &Slots, env: &mut ShardEnv) {
-        if self.connections.budget.is_overdrawn {
-            self.enforce_budget(slots, env);
-        }
-    }
-
-    /// Keeps all clients together within the memory budget by disconnecting the client with the
-    /// most unread bytes. If that client belongs to another shard, that shard disconnects it.
-    #[cold]
-    pub(crate) fn enforce_budget(&mut self, slots: &Slots, env: &mut ShardEnv) {
-        loop {
-            // Recount after each disconnect: shared values are now charged to the other clients.
-            self.connections.update_all_charges();
-            self.connections.budget.is_overdrawn = false;
-            let unread = self
-                .connections
-                .iter()
-                .map(|connection| (connection.unread_bytes(), connection.id));
-            let most = unread.max();
-            let shared = &env.context.shared;
-            let most_unread = most.map_or(0, |(most, _)| most as u64);
-            shared[usize::from(env.context.index)].largest_client_bytes.set(most_unread);
-            let Some((most, connection_id)) = most else { break };
-            let others = shared.iter().map(|shared| shared.largest_client_bytes.get()).max();
-            let budget = &self.connections.budget;
-            if most == 0 || budget.bytes() <= budget.bytes_max() || others > Some(most as u64) {
-                break;
-            }
-            let bytes_max = budget.bytes_max();
-            let why = format!(
-                "has the most unread replies ({most} bytes), and all clients together exceed their \
-                 budget of {bytes_max} bytes"
-            );
-            self.cut_off(env, connection_id, &why);
-        }
-        // Flushed tables are freed lazily: wait for that before returning memory to the OS.
-        let entry_bytes = env.context.counters.tally.bytes();
-        if !slots.has_dropped_tables()
-            && self.connections.budget.should_release_memory(entry_bytes, env.context.now.moment)
-        {
-            allocator::release_free_memory();
-        }
-    }
-
-    fn cut_off(&mut self, env: &mut ShardEnv, connection_id: ConnectionId, why: &str) {
-        if let Some(connection) = self.connections.get(connection_id) {
-            report(&mut env.context, connection, why);
-            self.disconnect(env, connection_id);
-        }
+        found
     }
 }
 
-fn report(context: &mut Context, connection: &Connection, why: &str) {
+/// Discards the input of a stalled reader and sends it a last error. Returns true if it must be
+/// disconnected at once instead: the native protocol has no final message for this case.
+pub(crate) fn begin_cut_off(
+    connections: &mut Connections,
+    input_limiter: &mut InputLimiter,
+    context: &mut Context,
+    connection_id: ConnectionId,
+) -> bool {
+    let Some(connection) = connections.get_mut(connection_id) else { return false };
+    report(context, connection, "does not read its replies");
+    if connection.session.native.is_some() {
+        return true;
+    }
+    connection.cut_off_at = Some(context.now.moment);
+    connection.inbox = Inbox::default();
+    input_limiter.remove(connection_id);
+    connections.send_error(connection_id, CUT_OFF);
+    connections.close_after_replies(connection_id);
+    false
+}
+
+/// Recounts the memory of all clients. If it exceeds the budget, returns the client with the most
+/// unread bytes and the reason to log, unless another shard has a client with more.
+pub(crate) fn largest_over_budget(
+    connections: &mut Connections,
+    context: &Context,
+) -> Option<(ConnectionId, String)> {
+    connections.update_all_charges();
+    connections.budget.is_overdrawn = false;
+    let largest = connections.iter().map(|client| (client.unread_bytes(), client.id)).max();
+    context.published().largest_client_bytes.set(largest.map_or(0, |(bytes, _)| bytes as u64));
+    let (bytes, connection_id) = largest?;
+    let on_node = context.shared.iter().map(|shared| shared.largest_client_bytes.get()).max();
+    let bytes_max = connections.budget.bytes_max();
+    if bytes == 0 || connections.budget.bytes() <= bytes_max || on_node > Some(bytes as u64) {
+        return None;
+    }
+    let why = format!(
+        "has the most unread replies ({bytes} bytes), and all clients together exceed their \
+         budget of {bytes_max} bytes"
+    );
+    Some((connection_id, why))
+}
+
+/// Logs and counts that a client is disconnected.
+pub(crate) fn report(context: &mut Context, connection: &Connection, why: &str) {
     context.warn(format!("client {} {why}: disconnected", connection.session.address));
     context.counters.slow_clients_closed += 1;
 }
@@ -192,9 +153,9 @@ mod tests {
         let unsent = shard.output(client);
         assert!(unsent.ends_with(format!("x\r\n-{CUT_OFF}\r\n").as_bytes()));
         let bytes = unsent.len();
-        assert!(!shard.sent(client, bytes - 1), "it may read for as long as it does");
+        assert!(!shard.sent(client, bytes - 1), "a client that reads stays connected");
         wait(&mut shard, READ_GRACE / 2);
-        assert!(shard.sent(client, 1), "and is closed then");
+        assert!(shard.sent(client, 1), "it is closed after the last byte");
     }
 
     #[test]

@@ -15,9 +15,11 @@ use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 
 use super::moved::CROSS_SLOT;
+use super::multi::reply_or_queue;
+use super::{DispatchResult, Invocation, deny};
 use crate::shard::clients::Clients;
-use crate::shard::clients::invocation::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
+use crate::shard::clients::task_runner::begin_task;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
@@ -28,7 +30,7 @@ const UNKNOWN: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 impl Clients {
     /// Dispatches EVAL, EVALSHA and their read-only variants.
-    pub(crate) fn dispatch_script(
+    pub(super) fn dispatch_script(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -45,7 +47,9 @@ impl Clients {
             ScriptGivenBy::Name => self.dispatch_evalsha(slots, env, call),
         };
         taken.unwrap_or_else(|text| {
-            self.reply_or_queue(slots, &env.context, call, |reply| reply.error(&text))
+            reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                reply.error(&text);
+            })
         })
     }
 
@@ -75,7 +79,7 @@ impl Clients {
             only_reads: !call.command.is_write(),
             oom_error: None,
         };
-        self.send_reply(call.connection_id, |reply| {
+        self.connections.send_reply(call.connection_id, |reply| {
             slots.run_fast_path_script(env, slot_index, &text, &call.args, terms, reply);
         });
         Some(())
@@ -103,7 +107,7 @@ impl Clients {
         (session.running_command, session.has_looked_up_script) =
             (None, session.replies.is_empty());
         let fetch = || Task::ScriptTexts(ScriptTexts::new(TextOperation::Fetch(name, None)));
-        self.begin_task(&mut env.context, call.connection_id, fetch);
+        begin_task(&mut self.connections, &mut env.context, call.connection_id, fetch);
         Ok(DispatchResult::Waits)
     }
 
@@ -138,35 +142,16 @@ impl Clients {
         }
         let call = &Invocation { slot, ..*call };
         Ok(if slot.is_none() || session.transaction.is_some() {
-            self.reply_or_queue(slots, &env.context, call, |reply| reply.raw(&answer))
+            reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                reply.raw(&answer);
+            })
         } else {
             self.route(slots, env, call, listener_kind, database)
         })
     }
 
-    /// Sends a reply that is known locally: now, or with EXEC inside a transaction.
-    fn reply_or_queue(
-        &mut self,
-        slots: &Slots,
-        context: &Context,
-        call: &Invocation<'_>,
-        write: impl FnOnce(&mut Reply<'_>),
-    ) -> DispatchResult {
-        let Some(session) = self
-            .connections
-            .session(call.connection_id)
-            .filter(|session| session.transaction.is_some())
-        else {
-            self.send_reply(call.connection_id, write);
-            return DispatchResult::Taken;
-        };
-        let mut reply = Vec::new();
-        write(&mut Reply::new(&mut reply, session.resp3));
-        self.queue(slots, context, call, reply)
-    }
-
     /// SCRIPT. Inside a transaction no slot is queried, because that would break its atomicity.
-    pub(crate) fn dispatch_script_command(
+    pub(super) fn dispatch_script_command(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -177,8 +162,9 @@ impl Clients {
         let operation = match which {
             ScriptCommand::Flush => return self.flush_scripts(slots, env, call),
             ScriptCommand::Kill => {
-                return self
-                    .reply_or_queue(slots, &env.context, call, |reply| kill(&env.context, reply));
+                return reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                    kill(&env.context, reply);
+                });
             }
             ScriptCommand::Load => cache_script(slots, env, args.get(2))
                 .map(|()| TextOperation::Load(ScriptSha::of(args.get(2)), args.get(2).into())),
@@ -195,15 +181,22 @@ impl Clients {
             .session(connection_id)
             .is_some_and(|session| session.transaction.is_some());
         match operation {
-            Err(text) => self.reply_or_queue(slots, &env.context, call, |reply| reply.error(&text)),
+            Err(text) => {
+                reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                    reply.error(&text);
+                })
+            }
             Ok(operation) if is_queued => {
-                self.reply_or_queue(slots, &env.context, call, |reply| operation.write(reply))
+                reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
+                    operation.write(reply);
+                })
             }
-            Ok(operation) => {
-                DispatchResult::of(self.begin_task(&mut env.context, connection_id, || {
-                    Task::ScriptTexts(ScriptTexts::new(operation))
-                }))
-            }
+            Ok(operation) => DispatchResult::of(begin_task(
+                &mut self.connections,
+                &mut env.context,
+                connection_id,
+                || Task::ScriptTexts(ScriptTexts::new(operation)),
+            )),
         }
     }
 
@@ -215,13 +208,21 @@ impl Clients {
         call: &Invocation<'_>,
     ) -> DispatchResult {
         if check_flush_mode(&call.args, 2).is_err() {
-            return self
-                .deny(call.connection_id, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+            return deny(
+                &mut self.connections,
+                call.connection_id,
+                "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
+            );
         }
         slots.scripts.flush_cache();
         env.mesh.broadcast(&ShardRequest::ClearScripts);
         let sweep = || Task::Sweep(Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None));
-        DispatchResult::of(self.begin_task(&mut env.context, call.connection_id, sweep))
+        DispatchResult::of(begin_task(
+            &mut self.connections,
+            &mut env.context,
+            call.connection_id,
+            sweep,
+        ))
     }
 }
 

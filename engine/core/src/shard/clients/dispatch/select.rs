@@ -3,7 +3,7 @@
 use piccolo_command::databases;
 use piccolo_schema::database::Database;
 
-use crate::shard::clients::Clients;
+use crate::shard::clients::connection::Connections;
 use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::context::Context;
 use crate::shard::mesh::error::ClusterError;
@@ -28,15 +28,17 @@ pub(crate) fn selectable_database(
     Ok(database)
 }
 
-impl Clients {
-    /// Switches a connection to another database.
-    pub(crate) fn select(&mut self, connection_id: ConnectionId, database: Database) {
-        let Some(session) = self.connections.session(connection_id) else { return };
-        if std::mem::replace(&mut session.database, database).slot() != database.slot() {
-            // Commands that were read ahead now map to other slots. This pause ends at once, but
-            // makes them be parsed again.
-            session.pause = Pause::UntilAtMost(usize::MAX);
-            self.connections.mark_ready(connection_id);
-        }
+/// Switches a connection to another database.
+pub(crate) fn select_database(
+    connections: &mut Connections,
+    connection_id: ConnectionId,
+    database: Database,
+) {
+    let Some(session) = connections.session(connection_id) else { return };
+    if std::mem::replace(&mut session.database, database).slot() != database.slot() {
+        // Commands that were read ahead now map to other slots. This pause ends at once, but
+        // makes them be parsed again.
+        session.pause = Pause::UntilAtMost(usize::MAX);
+        connections.mark_ready(connection_id);
     }
 }

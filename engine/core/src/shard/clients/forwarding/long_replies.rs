@@ -1,5 +1,11 @@
 //! The requester's side of long replies: a peer offers the reply, and this shard fetches it once
 //! the client can take it.
+//!
+//! Only a few replies are fetched at once. A link sends their chunks round-robin, so fetching all
+//! at once would buffer many incomplete replies that no budget counts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use piccolo_ring::group::Lane;
@@ -7,10 +13,9 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::{Fetch, Offer};
 use piccolo_schema::time::Moment;
 
-use super::fetches::IncomingReply;
-use super::requests::PendingRequest;
-use crate::shard::clients::Clients;
-use crate::shard::clients::connection::Connection;
+use super::Forwarder;
+use super::requests::{IncomingReply, PendingRequest};
+use crate::shard::clients::connection::{Connection, Connections};
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -19,9 +24,63 @@ use crate::shard::transport::ConnectionId;
 use crate::shard::transport::outbox::Outbox;
 use crate::stats::calls::CallResult;
 
-impl Clients {
+/// Maximum bytes of long replies being fetched at once, unless a single reply is longer.
+const FETCHING_BYTES_MAX: usize = 16 << 20;
+
+/// How long the first waiting fetch waits for clients to read their output. Then it starts anyway,
+/// and if that exceeds the budget, the client with the most unread bytes is disconnected.
+const FETCH_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Number of waiting fetches that are examined: smaller replies may pass one that must wait.
+const CANDIDATES_MAX: usize = 64;
+
+/// The long replies that are being fetched, and those that wait to be fetched.
+#[derive(Debug, Default)]
+pub(super) struct Fetches {
+    /// Sizes of the replies being fetched, by request id.
+    fetching: BTreeMap<u64, usize>,
+    /// The clients whose fetch has not started, by request id, which is the order of starting.
+    wanted: BTreeMap<u64, ConnectionId>,
+    /// Since when the first waiting fetch has not fit.
+    waits_since: Option<Moment>,
+}
+
+impl Fetches {
+    /// The request ids and clients of the first waiting fetches.
+    fn first_wanted(&self) -> Vec<(u64, ConnectionId)> {
+        self.wanted
+            .iter()
+            .take(CANDIDATES_MAX)
+            .map(|(id, connection_id)| (*id, *connection_id))
+            .collect()
+    }
+
+    /// Whether a reply of `bytes` may be fetched with `available` bytes left in the clients'
+    /// budget. Exceeding the budget would disconnect a client that may be reading as fast as it
+    /// can.
+    fn can_fetch(&self, bytes: usize, available: usize) -> bool {
+        let fetching: usize = self.fetching.values().sum();
+        let alone = fetching == 0 && bytes <= available;
+        alone || fetching + bytes <= FETCHING_BYTES_MAX.min(available / 2)
+    }
+
+    /// Records that the first fetch must wait. Returns whether it has waited long enough.
+    fn is_overdue(&mut self, now: Moment) -> bool {
+        let since = *self.waits_since.get_or_insert(now);
+        self.fetching.is_empty() && now.since(since) >= FETCH_WAIT_MAX
+    }
+}
+
+impl Forwarder {
     /// Handles a peer's offer of a long reply.
-    pub(crate) fn on_offer(&mut self, env: &mut ShardEnv, node: NodeId, lane: Lane, offer: Offer) {
+    pub(crate) fn on_offer(
+        &mut self,
+        connections: &mut Connections,
+        env: &mut ShardEnv,
+        node: NodeId,
+        lane: Lane,
+        offer: Offer,
+    ) {
         let Some(request) = self.requests.get_mut(offer.id) else {
             return env.peers.send_fetch(node, lane, Fetch { id: offer.id, wanted: false });
         };
@@ -30,22 +89,28 @@ impl Clients {
         if request.write {
             // Fetch a write's reply at once: it may hold the only copy of the old value.
             self.requests.forget_body(offer.id);
-        } else if !self.tasks.is_orphan(request.reply_to) {
+        } else if !connections.task_queue.is_orphan(request.reply_to) {
             let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
-            let Some(session) = self.connections.session(connection_id) else {
+            let Some(session) = connections.session(connection_id) else {
                 self.cancel_request(env, offer.id);
                 return;
             };
             if session.replies.offered(reply_seq, offer) {
                 request.head.deadline = Moment::NEVER;
-                return self.fetches.due.push(connection_id);
+                return connections.fetches_due.push(connection_id);
             }
         }
         env.peers.send_fetch(node, lane, Fetch { id: offer.id, wanted: true });
     }
 
     /// Handles the next chunk of a fetched reply.
-    pub(crate) fn on_chunk(&mut self, context: &mut Context, id: u64, chunk: &[u8]) {
+    pub(crate) fn on_chunk(
+        &mut self,
+        connections: &mut Connections,
+        context: &mut Context,
+        id: u64,
+        chunk: &[u8],
+    ) {
         let Some(request) = self.requests.get_mut(id) else { return };
         request.head.deadline = context.now.moment + DEADLINE;
         let reply_to = request.reply_to;
@@ -56,24 +121,25 @@ impl Clients {
         self.requests.remove(id);
         let (result, reply) = (CallResult::from_reply(&reply), Bytes::from(reply));
         let write = |outbox: &mut Outbox, _| outbox.push_shared(reply.clone());
-        if !self.deliver_if_next(context, reply_to, reply.len(), result, write) {
-            self.deliver(context, reply_to, &reply);
+        if !connections.deliver_if_next(context, reply_to, reply.len(), result, write) {
+            connections.deliver(context, reply_to, &reply);
         }
     }
 
     /// Starts the fetches that are due and fit the limits.
     #[inline]
-    pub(crate) fn tick_fetches(&mut self, env: &mut ShardEnv) {
-        if !self.fetches.is_idle() {
-            self.queue_due_fetches();
-            self.fetch_wanted(env);
+    pub(crate) fn tick_fetches(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
+        if !self.fetches.wanted.is_empty() || !connections.fetches_due.is_empty() {
+            self.queue_due_fetches(connections);
+            self.fetch_wanted(connections, env);
         }
     }
 
     #[cold]
-    fn queue_due_fetches(&mut self) {
-        for connection_id in self.fetches.due.drain(..) {
-            let client = self.connections.get(connection_id).filter(|client| client.is_fetch_due());
+    fn queue_due_fetches(&mut self, connections: &mut Connections) {
+        for connection_id in connections.fetches_due.drain(..) {
+            let client =
+                connections.table.get(connection_id).filter(|client| client.is_fetch_due());
             if let Some(id) = client.and_then(|client| client.session.replies.next_offer()) {
                 self.fetches.wanted.insert(id, connection_id);
             }
@@ -81,24 +147,23 @@ impl Clients {
     }
 
     /// Starts waiting fetches as far as the limits allow.
-    fn fetch_wanted(&mut self, env: &mut ShardEnv) {
+    fn fetch_wanted(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
         // Forget fetches whose requests have finished or were canceled.
         self.fetches.fetching.retain(|id, _| self.requests.get(*id).is_some());
         let mut is_first = true;
         for (id, connection_id) in self.fetches.first_wanted() {
             let request = self.requests.get(id).and_then(|request| request.incoming.as_ref());
             if let Some(bytes) = request.map(|incoming| incoming.bytes())
-                && self.connections.get(connection_id).is_some_and(Connection::is_fetch_due)
+                && connections.get(connection_id).is_some_and(Connection::is_fetch_due)
             {
-                let can_fetch =
-                    self.fetches.can_fetch(bytes, self.connections.budget.available_bytes())
-                        || is_first && self.fetches.is_overdue(env.context.now.moment);
+                let can_fetch = self.fetches.can_fetch(bytes, connections.budget.available_bytes())
+                    || is_first && self.fetches.is_overdue(env.context.now.moment);
                 if !can_fetch {
                     is_first = false;
                     continue;
                 }
                 self.fetches.fetching.insert(id, bytes);
-                self.fetch_next(env, connection_id);
+                self.fetch_next(connections, env, connection_id);
             }
             self.fetches.wanted.remove(&id);
             if is_first {
@@ -108,8 +173,13 @@ impl Clients {
     }
 
     /// Fetches a client's next reply, if a peer has offered it.
-    fn fetch_next(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
-        if let Some(session) = self.connections.session(connection_id)
+    fn fetch_next(
+        &mut self,
+        connections: &mut Connections,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+    ) {
+        if let Some(session) = connections.session(connection_id)
             && let Some(id) = session.replies.take_offer()
             && let Some(request) = self.requests.get_mut(id)
             && let Some((node, lane)) = request.link()
@@ -120,7 +190,7 @@ impl Clients {
     }
 
     /// Tells a peer to drop its reply to a request, if it has offered one.
-    pub(crate) fn decline_offer(&mut self, env: &mut ShardEnv, id: u64) {
+    pub(super) fn decline_offer(&mut self, env: &mut ShardEnv, id: u64) {
         let request = self.requests.get(id).filter(|request| request.incoming.is_some());
         if let Some((node, lane)) = request.and_then(PendingRequest::link) {
             env.peers.send_fetch(node, lane, Fetch { id, wanted: false });
@@ -128,8 +198,31 @@ impl Clients {
     }
 
     /// Cancels a request whose reply is no longer needed, and declines any offer of that reply.
-    pub(crate) fn cancel_request(&mut self, env: &mut ShardEnv, id: u64) -> Option<PendingRequest> {
+    pub(super) fn cancel_request(&mut self, env: &mut ShardEnv, id: u64) -> Option<PendingRequest> {
         self.decline_offer(env, id);
         self.requests.remove(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_replies_are_fetched_at_once_but_always_one_that_fits() {
+        let mut fetches = Fetches::default();
+        let mut fetched = 0;
+        while fetches.can_fetch(5 << 20, 1 << 30) {
+            fetches.fetching.insert(fetched, 5 << 20);
+            fetched += 1;
+        }
+        assert_eq!(fetched, 3);
+        assert!(!fetches.can_fetch(1 << 20, 20 << 20), "clients have much to read");
+        fetches.fetching.clear();
+        assert!(fetches.can_fetch(64 << 20, 64 << 20), "a single reply may exceed the limit");
+        assert!(!fetches.can_fetch(64 << 20, 63 << 20), "it would exceed the budget");
+        let now = Moment(0) + FETCH_WAIT_MAX;
+        assert!(!fetches.is_overdue(now) && !fetches.is_overdue(now + FETCH_WAIT_MAX / 2));
+        assert!(fetches.is_overdue(now + FETCH_WAIT_MAX), "the wait is bounded");
     }
 }

@@ -16,7 +16,7 @@ const MALFORMED: &[u8] = b"-ERR malformed request\r\n";
 impl PendingRequest {
     /// Whether this is a transaction that an old member might execute only in part.
     #[inline]
-    pub(crate) fn may_apply_partially(&self, context: &Context) -> bool {
+    pub(super) fn may_apply_partially(&self, context: &Context) -> bool {
         self.head.kind == RequestKind::Unit
             && !context.members.all_support_collections()
             && self.is_on_collections()
@@ -24,7 +24,7 @@ impl PendingRequest {
 
     /// Whether `reply` comes from a member that does not support collections.
     #[inline]
-    pub(crate) fn is_rejected_by_old_member(&self, reply: &[u8]) -> bool {
+    pub(super) fn is_rejected_by_old_member(&self, reply: &[u8]) -> bool {
         reply == MALFORMED && self.is_on_collections()
     }
 

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use piccolo_ring::group::Lane;
 use piccolo_schema::arena::Arena;
 use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::limits::BODY_BYTES_MAX;
+use piccolo_schema::link::Offer;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
-use super::fetches::IncomingReply;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::work::{DEADLINE, WorkHeader};
 use crate::shard::slots::routes::Destination;
@@ -20,11 +21,12 @@ use crate::shard::slots::routes::Destination;
 const BYTES_PER_EXTRA_MILLISECOND: usize = 8 << 10;
 
 /// Delay before a parked request is retried.
-pub(crate) const RETRY: Duration = Duration::from_millis(5);
+pub(super) const RETRY: Duration = Duration::from_millis(5);
 
 /// Maximum bytes of unanswered commands for all connections of a shard; each connection may still
 /// have one. Every command is kept until it is answered.
 const REQUESTS_BYTES_MAX: usize = 256 << 20;
+
 /// Time between two scans for overdue requests.
 const OVERDUE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -34,37 +36,63 @@ pub(crate) const CAPACITY_KEPT: usize = 16 << 10;
 /// A request sent for a client. It is kept until it is answered, because it may need a retry at
 /// another destination.
 #[derive(Debug)]
-pub(crate) struct PendingRequest {
+pub(super) struct PendingRequest {
     generation: u32,
     /// Sequence number among this shard's requests.
-    pub(crate) seq: u64,
+    pub(super) seq: u64,
     /// Includes the redirect round in which the request was last sent.
-    pub(crate) head: WorkHeader,
-    pub(crate) write: bool,
-    pub(crate) body: Bytes,
-    pub(crate) reply_to: ReplyTo,
+    pub(super) head: WorkHeader,
+    pub(super) write: bool,
+    pub(super) body: Bytes,
+    pub(super) reply_to: ReplyTo,
     /// The current destination; `None` while the request is parked.
-    pub(crate) to: Option<Destination>,
+    pub(super) to: Option<Destination>,
     /// The long reply that a peer has offered. If set, the request has been executed.
-    pub(crate) incoming: Option<Box<IncomingReply>>,
+    pub(super) incoming: Option<Box<IncomingReply>>,
 }
 
 impl PendingRequest {
     /// A request that is not sent yet.
     #[inline]
-    pub(crate) fn new(head: WorkHeader, write: bool, body: Bytes, reply_to: ReplyTo) -> Self {
+    pub(super) fn new(head: WorkHeader, write: bool, body: Bytes, reply_to: ReplyTo) -> Self {
         Self { generation: 0, seq: 0, head, write, body, reply_to, to: None, incoming: None }
     }
 
     /// The link on which it was sent, if it went to a peer.
-    pub(crate) fn link(&self) -> Option<(NodeId, Lane)> {
+    pub(super) fn link(&self) -> Option<(NodeId, Lane)> {
         if let Some(Destination::Peer(node, lane)) = self.to { Some((node, lane)) } else { None }
+    }
+}
+
+/// A long reply that a peer has offered, and the chunks received so far.
+#[derive(Debug)]
+pub(super) struct IncomingReply {
+    bytes: usize,
+    received: Vec<u8>,
+}
+
+impl IncomingReply {
+    pub(super) fn new(offer: Offer) -> Self {
+        Self { bytes: offer.bytes as usize, received: Vec::new() }
+    }
+
+    /// Length of the whole reply.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Appends the next chunk, and returns the reply once it is complete.
+    pub(super) fn add_chunk(&mut self, chunk: &[u8]) -> Option<Vec<u8>> {
+        let remaining = self.bytes.min(BODY_BYTES_MAX).saturating_sub(self.received.len());
+        self.received.reserve_exact(remaining.max(chunk.len()));
+        self.received.extend_from_slice(chunk);
+        (self.received.len() >= self.bytes).then(|| std::mem::take(&mut self.received))
     }
 }
 
 /// The timeout for the answer to a short command.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LeaderWait(pub(crate) Duration);
+pub(super) struct LeaderWait(pub(super) Duration);
 
 impl Default for LeaderWait {
     fn default() -> Self {
@@ -75,14 +103,14 @@ impl Default for LeaderWait {
 impl LeaderWait {
     /// The deadline for a command of `bytes` that is sent at `now`.
     #[inline]
-    pub(crate) fn deadline(self, now: Moment, bytes: usize) -> Moment {
+    pub(super) fn deadline(self, now: Moment, bytes: usize) -> Moment {
         now + (self.0 + Duration::from_millis((bytes / BYTES_PER_EXTRA_MILLISECOND) as u64))
     }
 }
 
 /// All unanswered requests of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct Requests {
+pub(super) struct Requests {
     slab: Slab<PendingRequest>,
     /// Total bytes of the stored bodies.
     bytes: usize,
@@ -93,10 +121,10 @@ pub(crate) struct Requests {
     parked: BTreeMap<Slot, Parked>,
     /// When the last scan for overdue requests ran.
     scanned_at: Moment,
-    pub(crate) leader_wait: LeaderWait,
-    pub(crate) rounds: RedirectRounds,
+    pub(super) leader_wait: LeaderWait,
+    pub(super) rounds: RedirectRounds,
     /// Shared memory for short bodies.
-    pub(crate) bodies: Arena,
+    pub(super) bodies: Arena,
 }
 
 /// The parked requests of one slot.
@@ -113,10 +141,10 @@ type RequestPath = (Destination, u32);
 
 /// For some slots, the paths with requests in flight, each with its lowest sequence number.
 #[derive(Debug, Default)]
-pub(crate) struct RequestPaths(BTreeMap<Slot, Vec<(RequestPath, u64)>>);
+pub(super) struct RequestPaths(BTreeMap<Slot, Vec<(RequestPath, u64)>>);
 
 impl RequestPaths {
-    pub(crate) fn note(&mut self, slot: Slot, seq: u64, path: RequestPath) {
+    pub(super) fn note(&mut self, slot: Slot, seq: u64, path: RequestPath) {
         let paths = self.0.entry(slot).or_default();
         match paths.iter_mut().find(|(other, _)| *other == path) {
             Some((_, first)) => *first = seq.min(*first),
@@ -126,7 +154,7 @@ impl RequestPaths {
 
     /// Whether an earlier request on the slot is in flight on another path, so that the request
     /// with sequence number `seq` might overtake it.
-    pub(crate) fn overtakes(&self, slot: Slot, seq: u64, path: RequestPath) -> bool {
+    pub(super) fn overtakes(&self, slot: Slot, seq: u64, path: RequestPath) -> bool {
         let paths = self.0.get(&slot);
         paths.is_some_and(|paths| paths.iter().any(|(other, first)| *other != path && *first < seq))
     }
@@ -139,10 +167,10 @@ fn id_of(generation: u32, index: usize) -> u64 {
 
 /// The current redirect round of each slot.
 #[derive(Debug)]
-pub(crate) struct RedirectRounds {
+pub(super) struct RedirectRounds {
     current: Vec<u32>,
     /// Number of finished rounds, over all slots.
-    pub(crate) ended: u64,
+    pub(super) ended: u64,
 }
 
 impl Default for RedirectRounds {
@@ -153,14 +181,14 @@ impl Default for RedirectRounds {
 
 impl RedirectRounds {
     #[inline]
-    pub(crate) fn of(&self, slot: Slot) -> u32 {
+    pub(super) fn of(&self, slot: Slot) -> u32 {
         self.current[slot.index()]
     }
 
     /// Ends the round in which a request was sent: later requests carry the next number. Further
     /// redirects from that round do not advance it again, or requests would appear to have seen a
     /// redirect that is still in flight.
-    pub(crate) fn end(&mut self, sent: &WorkHeader) {
+    pub(super) fn end(&mut self, sent: &WorkHeader) {
         let round = &mut self.current[sent.slot.index()];
         if *round == sent.fence {
             *round = round.wrapping_add(1);
@@ -170,7 +198,7 @@ impl RedirectRounds {
 }
 
 impl Requests {
-    pub(crate) fn insert(&mut self, request: PendingRequest) -> u64 {
+    pub(super) fn insert(&mut self, request: PendingRequest) -> u64 {
         let generation = self.next_generation();
         self.bytes += request.body.len();
         let index = self.slab.insert(PendingRequest { generation, seq: self.count, ..request });
@@ -178,7 +206,7 @@ impl Requests {
     }
 
     /// Gives a request a new id, so that a late answer to the old id is ignored.
-    pub(crate) fn renumber(&mut self, id: u64) -> Option<u64> {
+    pub(super) fn renumber(&mut self, id: u64) -> Option<u64> {
         let generation = self.next_generation();
         let request = self.get_mut(id)?;
         (request.generation, request.incoming) = (generation, None);
@@ -190,24 +218,24 @@ impl Requests {
         self.count as u32
     }
 
-    pub(crate) fn get(&self, id: u64) -> Option<&PendingRequest> {
+    pub(super) fn get(&self, id: u64) -> Option<&PendingRequest> {
         let request = self.slab.get(id as u32 as usize)?;
         (u64::from(request.generation) == id >> 32).then_some(request)
     }
 
-    pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut PendingRequest> {
+    pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut PendingRequest> {
         let request = self.slab.get_mut(id as u32 as usize)?;
         (u64::from(request.generation) == id >> 32).then_some(request)
     }
 
-    pub(crate) fn remove(&mut self, id: u64) -> Option<PendingRequest> {
+    pub(super) fn remove(&mut self, id: u64) -> Option<PendingRequest> {
         self.get_mut(id)?;
         let request = self.slab.remove(id as u32 as usize);
         self.bytes -= request.body.len();
         Some(request)
     }
 
-    pub(crate) fn ids(&self, matches: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
+    pub(super) fn ids(&self, matches: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         let entries = self.slab.iter().filter(|(_, request)| matches(request));
         let mut found: Vec<(u64, u64)> = entries
             .map(|(index, request)| (request.seq, id_of(request.generation, index)))
@@ -219,7 +247,7 @@ impl Requests {
 
     /// The paths of the requests on `slots`, which must be sorted. One pass over all requests, so
     /// that resending the requests of a lost link takes linear time, not quadratic.
-    pub(crate) fn paths(&self, slots: &[Slot]) -> RequestPaths {
+    pub(super) fn paths(&self, slots: &[Slot]) -> RequestPaths {
         let mut paths = RequestPaths::default();
         for (_, request) in &self.slab {
             // A request whose reply is offered has been executed, so nothing can overtake it.
@@ -234,27 +262,27 @@ impl Requests {
     }
 
     /// Frees a request's body, which is only needed for a retry.
-    pub(crate) fn forget_body(&mut self, id: u64) {
+    pub(super) fn forget_body(&mut self, id: u64) {
         if let Some(request) = self.get_mut(id) {
             let bytes = std::mem::take(&mut request.body).len();
             self.bytes -= bytes;
         }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.slab.len()
     }
 
     /// Frees the capacity that a burst of requests left behind. Ids are indexes, so the table keeps
     /// its capacity up to the last unanswered request.
-    pub(crate) fn shrink(&mut self) {
+    pub(super) fn shrink(&mut self) {
         if self.slab.capacity() > CAPACITY_KEPT.max(4 * self.slab.len()) {
             self.slab.shrink_to_fit();
         }
     }
 
     /// When the next retry or scan for overdue requests is due.
-    pub(crate) fn deadline(&self) -> Moment {
+    pub(super) fn deadline(&self) -> Moment {
         let parked = self.parked.values().map(|parked| parked.at).min().unwrap_or(Moment::NEVER);
         if self.slab.is_empty() {
             parked
@@ -264,7 +292,7 @@ impl Requests {
     }
 
     /// Parks a request, to be retried by time `at` with all other parked requests of its slot.
-    pub(crate) fn park(&mut self, id: u64, at: Moment) {
+    pub(super) fn park(&mut self, id: u64, at: Moment) {
         let Some(request) = self.get_mut(id) else { return };
         request.to = None;
         let (slot, seq) = (request.head.slot, request.seq);
@@ -277,22 +305,22 @@ impl Requests {
     }
 
     #[inline]
-    pub(crate) fn has_parked(&self, slot: Slot) -> bool {
+    pub(super) fn has_parked(&self, slot: Slot) -> bool {
         self.parked.contains_key(&slot)
     }
 
     /// The slots whose parked requests are due for a retry, sorted.
-    pub(crate) fn parked_due(&self, now: Moment) -> Vec<Slot> {
+    pub(super) fn parked_due(&self, now: Moment) -> Vec<Slot> {
         self.parked.iter().filter(|(_, parked)| parked.at <= now).map(|(slot, _)| *slot).collect()
     }
 
     /// Removes the parked requests of a slot and returns their ids in the original order.
-    pub(crate) fn unpark(&mut self, slot: Slot) -> impl Iterator<Item = u64> + use<> {
+    pub(super) fn unpark(&mut self, slot: Slot) -> impl Iterator<Item = u64> + use<> {
         self.parked.remove(&slot).into_iter().flat_map(|parked| parked.ids).map(|(_, id)| id)
     }
 
     /// The requests past their deadline, if a scan is due.
-    pub(crate) fn overdue(&mut self, now: Moment) -> Vec<u64> {
+    pub(super) fn overdue(&mut self, now: Moment) -> Vec<u64> {
         if now.since(self.scanned_at) < OVERDUE_SCAN_INTERVAL {
             return Vec::new();
         }
@@ -302,24 +330,24 @@ impl Requests {
 
     /// Whether no request is in flight or parked.
     #[inline]
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.slab.is_empty() && self.parked.is_empty()
     }
 
     /// Whether the requests of all connections together exceed the shard's limit.
     #[inline]
-    pub(crate) fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.bytes > REQUESTS_BYTES_MAX
     }
 
     /// The requests in flight to a peer.
-    pub(crate) fn at_peer(&mut self, node: NodeId) -> impl Iterator<Item = &mut PendingRequest> {
+    pub(super) fn at_peer(&mut self, node: NodeId) -> impl Iterator<Item = &mut PendingRequest> {
         let all = self.slab.iter_mut().map(|(_, request)| request);
         all.filter(move |request| request.link().is_some_and(|(peer, _)| peer == node))
     }
 
     /// The reads in flight to a peer, except those followed by a write of the same client and slot.
-    pub(crate) fn last_reads_at(&mut self, node: NodeId) -> Vec<u64> {
+    pub(super) fn last_reads_at(&mut self, node: NodeId) -> Vec<u64> {
         let slot_and_connection =
             |request: &PendingRequest| (request.head.slot, request.reply_to.connection_id);
         let mut writes = BTreeMap::new();
@@ -339,10 +367,11 @@ impl Requests {
 mod tests {
     use piccolo_schema::ids::ClusterId;
     use piccolo_schema::key_slot::slot_of;
-    use piccolo_schema::link::{Offer, Outcome, RequestKind};
+    use piccolo_schema::link::{Outcome, RequestKind};
     use piccolo_schema::time::Now;
 
     use super::*;
+    use crate::shard::clients::Clients;
     use crate::shard::clients::session::ListenerKind;
     use crate::shard::context::control::Control;
     use crate::shard::mesh::answers::Answer;
@@ -365,18 +394,18 @@ mod tests {
         let mut shards = pair(Now::default());
         let get = |key: usize| task::command(&[b"GET", key.to_string().as_bytes()]);
         let gets: Vec<u8> = (0..4000).flat_map(get).collect();
-        while shards[0].clients.requests.len() <= 2 * CAPACITY_KEPT {
+        while shards[0].clients.forwarder.requests.len() <= 2 * CAPACITY_KEPT {
             let client = connect(&mut shards[0]);
             shards[0].received(client, &gets);
             shards[0].turn();
         }
-        while !shards[0].clients.requests.is_idle() {
+        while !shards[0].clients.forwarder.requests.is_idle() {
             exchange(&mut shards);
         }
         let moment = Now::default().moment + crate::shard::clients::SHRINK_INTERVAL;
         shards[0].set_now(Now { moment, ..Now::default() });
         exchange(&mut shards);
-        assert!(shards[0].clients.requests.slab.capacity() <= CAPACITY_KEPT);
+        assert!(shards[0].clients.forwarder.requests.slab.capacity() <= CAPACITY_KEPT);
     }
 
     /// Request ids wrap around; sequence numbers do not.
@@ -415,7 +444,7 @@ mod tests {
         let there = Some(Destination::Peer(NodeId(2), Lane::Ordinary));
         let mut send = |connection_id, write| {
             let reply_to = ReplyTo { connection_id, reply_seq: 0, part: 0 };
-            shard.clients.requests.insert(PendingRequest {
+            shard.clients.forwarder.requests.insert(PendingRequest {
                 write,
                 to: there,
                 reply_to,
@@ -428,15 +457,21 @@ mod tests {
             send(connection_ids[0], false),
             send(connection_ids[1], false),
         ];
-        shard.clients.retry_reads_at(&mut shard.env, NodeId(2));
-        let waits =
-            |id| shard.clients.requests.get_mut(id).is_some_and(|request| request.to == there);
+        shard.clients.forwarder.retry_reads_at(
+            &shard.clients.connections,
+            &mut shard.env,
+            NodeId(2),
+        );
+        let waits = |id| {
+            shard.clients.forwarder.requests.get_mut(id).is_some_and(|request| request.to == there)
+        };
         assert_eq!([first, later, others].map(waits), [true, false, false]);
-        assert_eq!(shard.clients.requests.len(), 4);
+        assert_eq!(shard.clients.forwarder.requests.len(), 4);
         // The retried reads have new ids, so that a late answer from that node is ignored.
         let late = Answer::Outcome(Outcome::Done(b"$3\r\nold\r\n"));
-        shard.clients.on_answer(&mut shard.slots, &mut shard.env, others, late);
-        assert_eq!(shard.clients.requests.len(), 4);
+        let Clients { forwarder, connections, .. } = &mut shard.clients;
+        forwarder.on_answer(connections, &mut shard.slots, &mut shard.env, others, late);
+        assert_eq!(shard.clients.forwarder.requests.len(), 4);
     }
 
     /// Scanning all requests once per request would take minutes.
@@ -451,7 +486,8 @@ mod tests {
             let database = piccolo_schema::database::Database::FIRST;
             let slot_request =
                 SlotRequest { part: 0, slot, database, kind, write: true, body: body.into() };
-            shard.clients.request(
+            shard.clients.forwarder.forward(
+                &mut shard.clients.connections,
                 &mut shard.slots,
                 &mut shard.env,
                 slot_request,
@@ -464,7 +500,7 @@ mod tests {
         shard.set_now(now);
         shard.clients.tick_requests(&mut shard.slots, &mut shard.env);
         assert_eq!(
-            (shard.clients.requests.len(), shard.env.context.counters.tally.led()),
+            (shard.clients.forwarder.requests.len(), shard.env.context.counters.tally.led()),
             (0, 100_000)
         );
     }

@@ -9,12 +9,11 @@ use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Request, Value};
 use piccolo_store as store;
 
-use super::state::number_of;
-use crate::shard::clients::Clients;
+use super::NativeCall;
+use super::session::number_of;
 use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
-use crate::shard::transport::ConnectionId;
 
 /// The internal command under which a GET is counted, and as which it is forwarded.
 const NAME: &str = "n.get";
@@ -43,26 +42,23 @@ impl Digest {
     }
 }
 
-impl Clients {
+impl NativeCall<'_> {
     /// Answers a GET if no reply is pending before it, its slot allows the fast path, and the entry
     /// has not expired. Returns false if it must take the general path.
-    pub(super) fn try_fast_get(
-        &mut self,
-        slots: &mut Slots,
-        context: &mut Context,
-        connection_id: ConnectionId,
-        request: &Request<'_>,
-        kind: GetKind,
-    ) -> bool {
-        let session =
-            self.connections.session(connection_id).filter(|session| session.replies.is_empty());
+    pub(super) fn try_fast_get(&mut self, request: &Request<'_>, kind: GetKind) -> bool {
+        let session = self
+            .connections
+            .session(self.connection_id)
+            .filter(|session| session.replies.is_empty());
         let Some(session) = session else { return false };
-        let sought = (request.key, Digest::of(context, request.key));
-        let Some(answer) = look_up(slots, context, session.database, sought, kind) else {
+        let sought = (request.key, Digest::of(&self.env.context, request.key));
+        let Some(answer) =
+            look_up(self.slots, &mut self.env.context, session.database, sought, kind)
+        else {
             return false;
         };
         session.last_command = NAME;
-        self.send_native_now(connection_id, request.id, answer);
+        self.connections.send_native_now(self.connection_id, request.id, answer);
         true
     }
 
@@ -70,23 +66,14 @@ impl Clients {
     /// `requests_left` allows. Returns the index of the next item, if any remains.
     pub(super) fn run_fast_gets(
         &mut self,
-        slots: &mut Slots,
-        context: &mut Context,
-        connection_id: ConnectionId,
         (frame, mut first): (&[u8], u32),
         requests_left: &mut usize,
     ) -> Result<Option<u32>, Malformed> {
         let mut digests = [Digest::default(); PREFETCH_REQUESTS_MAX];
         loop {
-            let prefetched = prefetch_requests(slots, context, frame, first, &mut digests);
-            match self.run_prefetched_gets(
-                slots,
-                context,
-                connection_id,
-                (frame, first),
-                &digests[..prefetched],
-                requests_left,
-            )? {
+            let prefetched =
+                prefetch_requests(self.slots, &self.env.context, frame, first, &mut digests);
+            match self.run_prefetched_gets((frame, first), &digests[..prefetched], requests_left)? {
                 Some(next)
                     if next == first + PREFETCH_REQUESTS_MAX as u32 && *requests_left > 0 =>
                 {
@@ -100,15 +87,12 @@ impl Clients {
     /// Like [`Self::run_fast_gets`], for the prefetched items, which have `digests`.
     fn run_prefetched_gets(
         &mut self,
-        slots: &mut Slots,
-        context: &mut Context,
-        key: ConnectionId,
         (frame, first): (&[u8], u32),
         digests: &[Digest],
         requests_left: &mut usize,
     ) -> Result<Option<u32>, Malformed> {
-        let is_admitted = self.admits_request(key, false);
-        let connection = self.connections.get_mut(key);
+        let is_admitted = self.admits_request(false);
+        let connection = self.connections.get_mut(self.connection_id);
         let connection =
             connection.filter(|connection| is_admitted && connection.session.replies.is_empty());
         let Some(Connection { outbox, session, turn_output_limit, .. }) = connection else {
@@ -117,6 +101,7 @@ impl Clients {
         let Some(native) = session.native.as_mut().filter(|native| native.has_hello) else {
             return Ok(Some(first));
         };
+        let (slots, context) = (&mut *self.slots, &mut self.env.context);
         let mut digests = digests.iter().take(*requests_left);
         let next = kv::read_in(frame, first, |database, item| {
             let Item::Request(Request { id, key, op: Op::Get(kind) }) = item else { return false };
@@ -131,7 +116,7 @@ impl Clients {
             *requests_left -= 1;
             true
         });
-        self.mark_native_dirty(key);
+        self.connections.mark_native_dirty(self.connection_id);
         next
     }
 }
@@ -209,21 +194,17 @@ mod tests {
     use crate::shard::Shard;
     use crate::shard::clients::native::answer::AnswerKind;
     use crate::shard::testing::{connect, leader};
+    use crate::shard::transport::ConnectionId;
 
     fn reply_for(shard: &mut Shard, client: ConnectionId) -> Vec<u8> {
-        shard.clients.write_natives();
+        shard.clients.connections.write_natives();
         let output = shard.output(client).to_vec();
         shard.sent(client, output.len());
         output
     }
 
-    fn dispatch_keyed(
-        shard: &mut Shard,
-        client: ConnectionId,
-        request: &Request<'_>,
-        kind: AnswerKind,
-    ) -> bool {
-        shard.clients.dispatch_keyed(&mut shard.slots, &mut shard.env, client, request, b"", kind)
+    fn call(shard: &mut Shard, client: ConnectionId) -> NativeCall<'_> {
+        shard.clients.native_call(&mut shard.slots, &mut shard.env, client)
     }
 
     /// The internal command that a forwarded GET becomes is the oracle.
@@ -253,7 +234,7 @@ mod tests {
                 meta: key.as_bytes(),
             };
             let request = Request { id: 0, key: key.as_bytes(), op: Op::Set(set) };
-            assert!(dispatch_keyed(&mut shard, client, &request, AnswerKind::Written));
+            assert!(call(&mut shard, client).dispatch_keyed(&request, b"", AnswerKind::Written));
         }
         reply_for(&mut shard, client);
         for (wall, expired) in [(1_049, false), (1_050, true)] {
@@ -261,11 +242,13 @@ mod tests {
             for key in ["a", "b", "c", "d"] {
                 for kind in [GetKind::Whole, GetKind::Head, GetKind::UpTo(0), GetKind::UpTo(1)] {
                     let request = Request { id: 7, key: key.as_bytes(), op: Op::Get(kind) };
-                    let Shard { clients, slots, env, .. } = &mut shard;
-                    let here =
-                        clients.try_fast_get(slots, &mut env.context, client, &request, kind);
+                    let here = call(&mut shard, client).try_fast_get(&request, kind);
                     let first = reply_for(&mut shard, client);
-                    assert!(dispatch_keyed(&mut shard, client, &request, AnswerKind::Entry));
+                    assert!(call(&mut shard, client).dispatch_keyed(
+                        &request,
+                        b"",
+                        AnswerKind::Entry
+                    ));
                     let second = reply_for(&mut shard, client);
                     // The first command that finds an expired key deletes it.
                     let left = !(expired && key == "b" && matches!(kind, GetKind::Whole));

@@ -10,13 +10,13 @@ use piccolo_schema::limits::{
 use piccolo_schema::watch::Poll;
 use piccolo_schema::{framing, kv};
 
+use super::NativeCall;
 use super::fast_path::PREFETCH_FRAME_BYTES_MIN;
-use crate::shard::clients::Clients;
+use super::session::NativeSession;
+use crate::shard::clients::backpressure::input_limiter::InputLimiter;
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::is_valid_name;
 use crate::shard::context::Context;
-use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 
@@ -52,92 +52,75 @@ enum Stop {
     Yields,
 }
 
-impl Clients {
+impl NativeCall<'_> {
     /// Processes the input of a native client.
-    pub(crate) fn run_native(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
-    ) {
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+    pub(crate) fn run(&mut self) {
+        let Some(connection) = self.connections.get_mut(self.connection_id) else { return };
         let Connection { inbox, outbox, session, closing, .. } = connection;
         if let Some(native) = &mut session.native
             && !std::mem::replace(&mut native.is_counted, true)
         {
-            env.context.counters.reclassify_as_native(inbox.len());
+            self.env.context.counters.reclassify_as_native(inbox.len());
         }
         if *closing || !session.try_resume() || outbox.is_full() {
             return;
         }
-        session.active = env.context.now.moment;
+        session.active = self.env.context.now.moment;
         // Take the inbox out while requests borrow from it.
         let mut inbox = std::mem::take(inbox);
-        let result = self.read_frames(slots, env, connection_id, &mut inbox);
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let result = self.read_frames(&mut inbox);
+        let Some(connection) = self.connections.get_mut(self.connection_id) else { return };
         connection.inbox = inbox;
-        env.context.slowlog.record_client_command(connection_id);
+        self.env.context.slowlog.record_client_command(self.connection_id);
         match result {
             Ok(Stop::Waits) => {}
-            Ok(Stop::Yields) => self.connections.mark_ready(connection_id),
-            Err(fault) => self.close_native(connection_id, &fault),
+            Ok(Stop::Yields) => self.connections.mark_ready(self.connection_id),
+            Err(fault) => self.close(&fault),
         }
         // After EOF, the connection must be closed once all input is processed.
-        self.connections.mark_dirty(connection_id);
+        self.connections.mark_dirty(self.connection_id);
     }
 
-    fn read_frames(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
-        inbox: &mut Inbox,
-    ) -> Result<Stop, Fault> {
+    fn read_frames(&mut self, inbox: &mut Inbox) -> Result<Stop, Fault> {
         let mut requests_left = TURN_REQUESTS_MAX;
         loop {
-            let Some(native) = self.native(connection_id) else { return Ok(Stop::Waits) };
+            let Some(native) = self.connections.native(self.connection_id) else {
+                return Ok(Stop::Waits);
+            };
             if !native.has_preface {
-                let head = &inbox.unread()[..inbox.len().min(PREFACE.len())];
-                if !PREFACE.starts_with(head) {
-                    return Err(Fault::new(
-                        Reason::Malformed,
-                        "Protocol error: invalid preface for the native protocol",
-                    ));
-                }
-                if head.len() < PREFACE.len() {
+                if !read_preface(inbox)? {
                     return Ok(Stop::Waits);
                 }
                 native.has_preface = true;
-                inbox.consume(PREFACE.len());
             }
-            let Some(Extent { frame, behind }) =
-                self.complete_frame(&env.context, connection_id, inbox)?
+            let input_limiter = &mut self.backpressure.input_limiter;
+            let Some(Extent { frame, behind }) = complete_frame(
+                native,
+                input_limiter,
+                &self.env.context,
+                self.connection_id,
+                inbox,
+            )?
             else {
                 return Ok(Stop::Waits);
             };
-            let Some(native) = self.native(connection_id) else { return Ok(Stop::Waits) };
             let first = native.items_done;
             let (head, value) = inbox.unread()[..frame + behind].split_at(frame);
             let rest = if native.is_watcher {
-                (!self.handle_poll(slots, env, connection_id, &Poll::read(head)?)).then_some(0)
+                (!self.handle_poll(&Poll::read(head)?)).then_some(0)
             } else {
-                self.handle_items(
-                    slots,
-                    env,
-                    connection_id,
-                    (head, value),
-                    first,
-                    &mut requests_left,
-                )?
+                self.handle_items((head, value), first, &mut requests_left)?
             };
-            let Some(native) = self.native(connection_id) else { return Ok(Stop::Waits) };
+            let Some(native) = self.connections.native(self.connection_id) else {
+                return Ok(Stop::Waits);
+            };
             if let Some(next) = rest {
                 native.items_done = next;
                 return Ok(if requests_left == 0 { Stop::Yields } else { Stop::Waits });
             }
             (native.items_done, native.extent) = (0, None);
             if inbox.is_long() {
-                self.input_limiter.remove(connection_id);
+                self.backpressure.input_limiter.remove(self.connection_id);
             }
             inbox.consume(frame + behind);
         }
@@ -148,34 +131,25 @@ impl Clients {
     #[inline]
     fn handle_items(
         &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
         (head, value): (&[u8], &[u8]),
         mut first: u32,
         requests_left: &mut usize,
     ) -> Result<Option<u32>, Fault> {
         if head.len() >= PREFETCH_FRAME_BYTES_MIN {
-            let next = self.run_fast_gets(
-                slots,
-                &mut env.context,
-                connection_id,
-                (head, first),
-                requests_left,
-            )?;
+            let next = self.run_fast_gets((head, first), requests_left)?;
             let Some(next) = next else { return Ok(None) };
             first = next;
         }
         let mut fault = None;
         let rest = kv::read_in(head, first, |database, item| {
-            if *requests_left == 0 || self.connections.must_yield(connection_id) {
+            if *requests_left == 0 || self.connections.must_yield(self.connection_id) {
                 return false;
             }
             *requests_left -= 1;
-            if let Some(session) = self.connections.session(connection_id) {
+            if let Some(session) = self.connections.session(self.connection_id) {
                 session.database = database;
             }
-            match self.handle_item(slots, env, connection_id, &item, value) {
+            match self.handle_item(&item, value) {
                 Ok(taken) => taken,
                 Err(error) => {
                     fault = Some(error);
@@ -186,61 +160,17 @@ impl Clients {
         fault.map_or(Ok(rest), Err)
     }
 
-    /// The extent of the frame at the start of the inbox, once the frame and its trailing value
-    /// have arrived.
-    fn complete_frame(
-        &mut self,
-        context: &Context,
-        connection_id: ConnectionId,
-        inbox: &mut Inbox,
-    ) -> Result<Option<Extent>, Fault> {
-        let value_max = context.settings.limits.bulk_bytes_max;
-        let Some(native) = self.native(connection_id) else { return Ok(None) };
-        if native.extent.is_none() {
-            let most = value_max + KEY_BYTES_MAX + FRAME_BYTES_AIM;
-            let max = if native.has_hello { most.min(FRAME_BYTES_MAX) } else { HELLO_BYTES_MAX };
-            native.extent = kv::extent(inbox.unread(), max)?;
-        }
-        let Some(extent) = native.extent else {
-            if let Ok(Some(bytes)) = framing::frame_bytes(inbox.unread()) {
-                self.input_limiter.reserve(connection_id, inbox, bytes);
-            }
-            return Ok(None);
-        };
-        if !native.has_hello && extent.behind > 0 {
-            // Buffer no value for an unauthenticated client: a hello has no trailing value.
-            return Err(Fault::new(Reason::Malformed, BEFORE_HELLO));
-        }
-        if extent.behind > value_max {
-            let detail =
-                format!("a value of {} bytes exceeds the limit of {value_max}", extent.behind);
-            return Err(Fault::new(Reason::TooLarge, detail));
-        }
-        let bytes = extent.frame + extent.behind;
-        if inbox.len() < bytes {
-            self.input_limiter.reserve(connection_id, inbox, bytes);
-            return Ok(None);
-        }
-        Ok(Some(extent))
-    }
-
     /// Handles one item. Returns false if it must wait and be parsed again.
-    fn handle_item(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
-        item: &Item<'_>,
-        value: &[u8],
-    ) -> Result<bool, Fault> {
-        let Some(native) = self.native(connection_id) else { return Ok(false) };
+    fn handle_item(&mut self, item: &Item<'_>, value: &[u8]) -> Result<bool, Fault> {
+        let Some(connection) = self.connections.get_mut(self.connection_id) else {
+            return Ok(false);
+        };
+        let Some(native) = &connection.session.native else { return Ok(false) };
         match item {
             Item::Hello(hello) if !native.has_hello => {
-                self.on_hello(&env.context, connection_id, hello).map(|()| true)
+                on_hello(connection, &self.env.context, hello).map(|()| true)
             }
-            Item::Request(request) if native.has_hello => {
-                Ok(self.dispatch_request(slots, env, connection_id, request, value))
-            }
+            Item::Request(request) if native.has_hello => Ok(self.dispatch_request(request, value)),
             Item::Request(_) => Err(Fault::new(Reason::Malformed, BEFORE_HELLO)),
             Item::Hello(_) => Err(Fault::new(Reason::Malformed, "a second hello")),
             Item::Welcome(_) | Item::Refuse(_) | Item::Reply(_) => {
@@ -249,77 +179,122 @@ impl Clients {
         }
     }
 
-    fn on_hello(
-        &mut self,
-        context: &Context,
-        connection_id: ConnectionId,
-        hello: &Hello<'_>,
-    ) -> Result<(), Fault> {
-        let (oldest, newest) = hello.protocol;
-        if oldest > PROTOCOL.1 || newest < PROTOCOL.0 {
-            let detail = format!(
-                "this node supports protocol versions {} to {}, not {oldest} to {newest}",
-                PROTOCOL.0, PROTOCOL.1
-            );
-            return Err(Fault::new(Reason::Malformed, detail));
-        }
-        if context.settings.password.is_some()
-            && !context.settings.accepts_credentials(b"default", hello.password)
-        {
-            return Err(Fault::new(Reason::Unauthorised, "wrong or missing password"));
-        }
-        if hello.name.len() > NAME_BYTES_MAX || !is_valid_name(hello.name.as_bytes()) {
-            let detail =
-                format!("a client name must be at most {NAME_BYTES_MAX} bytes of visible ASCII");
-            return Err(Fault::new(Reason::Malformed, detail));
-        }
-        let name = context.members.node(context.me).map(|node| node.name.clone());
-        let name = name.unwrap_or_else(|| context.me.to_string());
-        let welcome = Welcome {
-            protocol: newest.min(PROTOCOL.1),
-            features: DATABASES | WATCHING | FLAT_READS,
-            cluster: context.cluster,
-            node: &name,
-            value_bytes_max: context.settings.limits.bulk_bytes_max as u32,
-        };
-        let Some(connection) = self.connections.get_mut(connection_id) else { return Ok(()) };
-        let Connection { outbox, session, .. } = connection;
-        session.authenticated = true;
-        session.name = hello.name.as_bytes().to_vec();
-        if let Some(native) = &mut session.native {
-            native.has_hello = true;
-            native.is_watcher = hello.features & WATCHING != 0;
-            if hello.features & FLAT_READS != 0 {
-                native.batch.allow_flat();
-            }
-        }
-        kv::write_welcome(&welcome, &mut outbox.bytes);
-        Ok(())
-    }
-
     /// Notifies a native client that the node is leaving, after the replies to its requests so far.
     /// Returns false if the client is not native or has not completed its hello.
-    pub(crate) fn notify_native_of_leaving(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
-    ) -> bool {
-        if !self.native(connection_id).is_some_and(|native| native.has_hello) {
+    pub(crate) fn notify_of_leaving(&mut self) -> bool {
+        if !self.connections.native(self.connection_id).is_some_and(|native| native.has_hello) {
             return false;
         }
-        self.run_native(slots, env, connection_id);
-        self.close_native(connection_id, &Fault::new(Reason::Leaving, "this node is leaving"));
+        self.run();
+        self.close(&Fault::new(Reason::Leaving, "this node is leaving"));
         true
     }
 
     /// Sends the reason for closing after all earlier replies, then closes the connection.
-    fn close_native(&mut self, connection_id: ConnectionId, fault: &Fault) {
-        if let Some(native) = self.native(connection_id) {
+    fn close(&mut self, fault: &Fault) {
+        if let Some(native) = self.connections.native(self.connection_id) {
             let refusal = Refusal { reason: fault.reason, detail: &fault.detail };
             kv::write_refusal(&refusal, &mut native.final_message);
         }
-        self.mark_native_dirty(connection_id);
-        self.close_after_replies(connection_id);
+        self.connections.mark_native_dirty(self.connection_id);
+        self.connections.close_after_replies(self.connection_id);
     }
+}
+
+/// Consumes the preface. Returns false if it is incomplete.
+fn read_preface(inbox: &mut Inbox) -> Result<bool, Fault> {
+    let head = &inbox.unread()[..inbox.len().min(PREFACE.len())];
+    if !PREFACE.starts_with(head) {
+        let detail = "Protocol error: invalid preface for the native protocol";
+        return Err(Fault::new(Reason::Malformed, detail));
+    }
+    let is_complete = head.len() == PREFACE.len();
+    if is_complete {
+        inbox.consume(PREFACE.len());
+    }
+    Ok(is_complete)
+}
+
+/// The extent of the frame at the start of the inbox, once the frame and its trailing value
+/// have arrived.
+fn complete_frame(
+    native: &mut NativeSession,
+    input_limiter: &mut InputLimiter,
+    context: &Context,
+    connection_id: ConnectionId,
+    inbox: &mut Inbox,
+) -> Result<Option<Extent>, Fault> {
+    let value_max = context.settings.limits.bulk_bytes_max;
+    if native.extent.is_none() {
+        let most = value_max + KEY_BYTES_MAX + FRAME_BYTES_AIM;
+        let max = if native.has_hello { most.min(FRAME_BYTES_MAX) } else { HELLO_BYTES_MAX };
+        native.extent = kv::extent(inbox.unread(), max)?;
+    }
+    let Some(extent) = native.extent else {
+        if let Ok(Some(bytes)) = framing::frame_bytes(inbox.unread()) {
+            input_limiter.reserve(connection_id, inbox, bytes);
+        }
+        return Ok(None);
+    };
+    if !native.has_hello && extent.behind > 0 {
+        // Buffer no value for an unauthenticated client: a hello has no trailing value.
+        return Err(Fault::new(Reason::Malformed, BEFORE_HELLO));
+    }
+    if extent.behind > value_max {
+        let detail = format!("a value of {} bytes exceeds the limit of {value_max}", extent.behind);
+        return Err(Fault::new(Reason::TooLarge, detail));
+    }
+    let bytes = extent.frame + extent.behind;
+    if inbox.len() < bytes {
+        input_limiter.reserve(connection_id, inbox, bytes);
+        return Ok(None);
+    }
+    Ok(Some(extent))
+}
+
+/// Checks a hello, and answers it with a welcome.
+fn on_hello(
+    connection: &mut Connection,
+    context: &Context,
+    hello: &Hello<'_>,
+) -> Result<(), Fault> {
+    let (oldest, newest) = hello.protocol;
+    if oldest > PROTOCOL.1 || newest < PROTOCOL.0 {
+        let detail = format!(
+            "this node supports protocol versions {} to {}, not {oldest} to {newest}",
+            PROTOCOL.0, PROTOCOL.1
+        );
+        return Err(Fault::new(Reason::Malformed, detail));
+    }
+    if context.settings.password.is_some()
+        && !context.settings.accepts_credentials(b"default", hello.password)
+    {
+        return Err(Fault::new(Reason::Unauthorised, "wrong or missing password"));
+    }
+    if hello.name.len() > NAME_BYTES_MAX || !is_valid_name(hello.name.as_bytes()) {
+        let detail =
+            format!("a client name must be at most {NAME_BYTES_MAX} bytes of visible ASCII");
+        return Err(Fault::new(Reason::Malformed, detail));
+    }
+    let name = context.members.node(context.me).map(|node| node.name.clone());
+    let name = name.unwrap_or_else(|| context.me.to_string());
+    let welcome = Welcome {
+        protocol: newest.min(PROTOCOL.1),
+        features: DATABASES | WATCHING | FLAT_READS,
+        cluster: context.cluster,
+        node: &name,
+        value_bytes_max: context.settings.limits.bulk_bytes_max as u32,
+    };
+    let Connection { outbox, session, .. } = connection;
+    session.authenticated = true;
+    session.name = hello.name.as_bytes().to_vec();
+    if let Some(native) = &mut session.native {
+        native.has_hello = true;
+        native.is_watcher = hello.features & WATCHING != 0;
+        if hello.features & FLAT_READS != 0 {
+            native.batch.allow_flat();
+        }
+    }
+    kv::write_welcome(&welcome, &mut outbox.bytes);
+    Ok(())
 }

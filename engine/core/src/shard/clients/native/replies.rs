@@ -1,19 +1,13 @@
 //! Replies to a native client: batched in order during a turn, and written as one frame.
 
-use piccolo_command::number::OTHER;
-use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Reply};
 
 use super::answer::answer;
-use super::state::{NativeSession, PendingFormat};
-use crate::shard::clients::Clients;
-use crate::shard::clients::connection::Connection;
-use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
-use crate::shard::context::Context;
+use super::session::{NativeSession, PendingFormat};
+use crate::shard::clients::connection::{Connection, Connections};
 use crate::shard::transport::ConnectionId;
-use crate::stats::calls::CallResult;
 
-impl Clients {
+impl Connections {
     /// Adds an answer to the batch. No reply may be pending before it.
     #[inline]
     pub(super) fn send_native_now(
@@ -22,7 +16,7 @@ impl Clients {
         id: u64,
         answer: Answer<'_>,
     ) {
-        if let Some(Connection { outbox, session, .. }) = self.connections.get_mut(connection_id)
+        if let Some(Connection { outbox, session, .. }) = self.get_mut(connection_id)
             && let Some(native) = &mut session.native
         {
             native.batch.push(&Reply { id, answer }, &mut outbox.bytes);
@@ -30,42 +24,9 @@ impl Clients {
         }
     }
 
-    pub(super) fn push_pending_native(
-        &mut self,
-        connection_id: ConnectionId,
-        id: u64,
-        format: PendingFormat,
-    ) {
-        if let Some(native) = self.native(connection_id) {
-            native.pending.push_back((id, format));
-        }
-    }
-
-    /// Sends an answer that is known now, after any pending replies.
-    pub(super) fn send_native_in_order(
-        &mut self,
-        context: &mut Context,
-        connection_id: ConnectionId,
-        id: u64,
-        answer: Answer<'_>,
-    ) {
-        let refused = matches!(answer, Answer::Refused(_));
-        let result = if refused { CallResult::Error } else { CallResult::Ok };
-        let number = self
-            .connections
-            .session(connection_id)
-            .and_then(|session| session.running_command.take());
-        context.counters.calls.count(number.unwrap_or(OTHER), result);
-        let mut frame = Vec::new();
-        kv::write_reply(&Reply { id, answer }, &mut frame);
-        self.push_pending_native(connection_id, id, PendingFormat::Frame);
-        let reply_seq = self.reserve_reply(context, connection_id, ReplyState::Waiting, None);
-        self.deliver(context, ReplyTo { connection_id, reply_seq, part: 0 }, &frame);
-    }
-
     /// Batches the replies that are next and ready. They are written at the end of the turn.
     pub(crate) fn flush_ready_native(&mut self, connection_id: ConnectionId) {
-        let Some(connection) = self.connections.get_mut(connection_id) else { return };
+        let Some(connection) = self.get_mut(connection_id) else { return };
         let Connection { outbox, session, .. } = connection;
         let Some(mut native) = session.native.take() else { return };
         while let Some((bytes, _)) = session.replies.pop_ready() {
@@ -96,7 +57,7 @@ impl Clients {
     /// Writes the turn's batched replies, one frame per connection.
     pub(crate) fn write_natives(&mut self) {
         for connection_id in std::mem::take(&mut self.natives_to_write) {
-            let Some(connection) = self.connections.get_mut(connection_id) else { continue };
+            let Some(connection) = self.get_mut(connection_id) else { continue };
             let Connection { outbox, session, .. } = connection;
             let answered = session.replies.is_empty();
             let Some(native) = &mut session.native else { continue };
@@ -105,11 +66,11 @@ impl Clients {
             if answered {
                 outbox.bytes.append(&mut native.final_message);
             }
-            self.connections.mark_dirty(connection_id);
+            self.mark_dirty(connection_id);
         }
     }
 
     pub(super) fn native(&mut self, connection_id: ConnectionId) -> Option<&mut NativeSession> {
-        self.connections.session(connection_id)?.native.as_deref_mut()
+        self.session(connection_id)?.native.as_deref_mut()
     }
 }

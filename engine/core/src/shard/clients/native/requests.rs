@@ -1,143 +1,233 @@
-//! Dispatches the requests of native clients.
+//! Dispatches the requests of native clients, and the polls of watchers.
 
 use piccolo_command::native::write_command;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
-use piccolo_schema::kv::{Answer, Op, Reason, Refusal, Request, Value};
+use piccolo_schema::kv;
+use piccolo_schema::kv::{Answer, Op, Reason, Refusal, Reply, Request, Scan, Value};
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::watch::Poll;
 
+use super::NativeCall;
 use super::answer::{AnswerKind, answer};
-use super::state::{PendingFormat, number_of};
-use crate::shard::clients::Clients;
+use super::session::{PendingFormat, number_of};
 use crate::shard::clients::connection::Connection;
+use crate::shard::clients::dispatch::sweeps::scan_page;
+use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Pause;
+use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::topology::native_topology;
-use crate::shard::env::ShardEnv;
-use crate::shard::slots::Slots;
-use crate::shard::task::SlotRequest;
-use crate::shard::transport::ConnectionId;
+use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::task::{ReplyFormat, SlotRequest, Sweep, Task};
 use crate::stats::calls::CallResult;
 
-impl Clients {
+/// Default and maximum for the approximate number of keys in a page.
+const PAGE_KEYS: (usize, usize) = (100, 10_000);
+
+impl NativeCall<'_> {
     /// Dispatches a request. Returns false if it must wait.
-    pub(super) fn dispatch_request(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
-        request: &Request<'_>,
-        value: &[u8],
-    ) -> bool {
-        let is_admitted = self.admits_request(connection_id, is_write(&request.op));
-        let Some(session) = self.connections.session(connection_id).filter(|_| is_admitted) else {
+    pub(super) fn dispatch_request(&mut self, request: &Request<'_>, value: &[u8]) -> bool {
+        let is_admitted = self.admits_request(is_write(&request.op));
+        let Some(session) = self.connections.session(self.connection_id).filter(|_| is_admitted)
+        else {
             return false;
         };
         let taken = match request.op {
             Op::Scan(scan) => {
                 session.running_command = Some(NATIVE_SCAN);
-                self.start_scan(&mut env.context, connection_id, request.id, &scan)
+                self.start_scan(request.id, &scan)
             }
             Op::Topology => {
                 session.running_command = Some(NATIVE_TOPOLOGY);
-                let topology = native_topology(&env.context.members, &slots.routes);
-                self.send_native_in_order(
-                    &mut env.context,
-                    connection_id,
-                    request.id,
-                    Answer::Topology(topology),
-                );
+                let topology = native_topology(&self.env.context.members, &self.slots.routes);
+                self.send_in_order(request.id, Answer::Topology(topology));
                 true
             }
             Op::Get(kind) => {
-                self.try_fast_get(slots, &mut env.context, connection_id, request, kind)
-                    || self.dispatch_keyed(
-                        slots,
-                        env,
-                        connection_id,
-                        request,
-                        value,
-                        AnswerKind::Entry,
-                    )
+                self.try_fast_get(request, kind)
+                    || self.dispatch_keyed(request, value, AnswerKind::Entry)
             }
             Op::Increment(_) | Op::Append(_) => {
-                self.dispatch_keyed(slots, env, connection_id, request, value, AnswerKind::Number)
+                self.dispatch_keyed(request, value, AnswerKind::Number)
             }
             Op::Set(_) | Op::Delete(_) | Op::Expire { .. } => {
-                self.dispatch_keyed(slots, env, connection_id, request, value, AnswerKind::Written)
+                self.dispatch_keyed(request, value, AnswerKind::Written)
             }
         };
-        env.context.counters.commands += u64::from(taken);
+        self.env.context.counters.commands += u64::from(taken);
         taken
     }
 
     #[inline]
-    pub(super) fn admits_request(&mut self, connection_id: ConnectionId, writes: bool) -> bool {
-        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(connection_id)
+    pub(super) fn admits_request(&mut self, writes: bool) -> bool {
+        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(self.connection_id)
         else {
             return false;
         };
         session.pause == Pause::No
             && !outbox.is_full()
-            && !self.pause.is_some_and(|paused| paused.blocks_request(writes, session))
-            && session.admits(outbox.unsent_bytes(), self.requests.is_full())
+            && !self.backpressure.pause.is_some_and(|paused| paused.blocks_request(writes, session))
+            && session.admits(outbox.unsent_bytes(), self.forwarder.is_full())
     }
 
     pub(super) fn dispatch_keyed(
         &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        connection_id: ConnectionId,
         request: &Request<'_>,
         value: &[u8],
         answer_kind: AnswerKind,
     ) -> bool {
         if let Op::Set(set) = request.op
             && let Value::Here(here) = set.value
-            && here.len() > env.context.settings.limits.bulk_bytes_max
+            && here.len() > self.env.context.settings.limits.bulk_bytes_max
         {
-            let max = env.context.settings.limits.bulk_bytes_max;
-            let Some(session) = self.connections.session(connection_id) else { return false };
+            let max = self.env.context.settings.limits.bulk_bytes_max;
+            let Some(session) = self.connections.session(self.connection_id) else { return false };
             session.running_command = Some(number_of("n.set"));
             let detail = format!("a value of {} bytes exceeds the limit of {max}", here.len());
             let refusal = Refusal { reason: Reason::TooLarge, detail: &detail };
-            self.send_native_in_order(
-                &mut env.context,
-                connection_id,
-                request.id,
-                Answer::Refused(refusal),
-            );
+            self.send_in_order(request.id, Answer::Refused(refusal));
             return true;
         }
         let mut body = Vec::new();
         let Some((name, write)) = write_command(request.key, &request.op, value, &mut body) else {
             return true;
         };
-        let Some(session) = self.connections.session(connection_id) else { return false };
+        let Some(session) = self.connections.session(self.connection_id) else { return false };
         let database = session.database;
         let (slot, kind) = (database.home(request.key), RequestKind::Sweep);
         (session.last_command, session.running_command) = (name, Some(number_of(name)));
         if session.replies.is_empty()
-            && let Some(slot_index) = slots.fast_path_index(&env.context, slot, database, write)
+            && let Some(slot_index) =
+                self.slots.fast_path_index(&self.env.context, slot, database, write)
         {
             let number = session.running_command.take().unwrap_or(OTHER);
-            let result = slots.run_internal(env, slot_index, database, &body, |reply| {
-                self.send_native_now(connection_id, request.id, answer(answer_kind, reply));
+            let result = self.slots.run_internal(self.env, slot_index, database, &body, |reply| {
+                let answer = answer(answer_kind, reply);
+                self.connections.send_native_now(self.connection_id, request.id, answer);
                 CallResult::from_reply(reply)
             });
-            env.context.counters.calls.count(number, result);
+            self.env.context.counters.calls.count(number, result);
             return true;
         }
         // Register the request id first: the reply may arrive during the call.
-        self.push_pending_native(connection_id, request.id, PendingFormat::Answer(answer_kind));
+        self.push_pending(request.id, PendingFormat::Answer(answer_kind));
         let slot_request = SlotRequest { part: 0, slot, database, kind, write, body: body.into() };
-        let is_sent = self.forward_in_order(slots, env, connection_id, slot_request);
-        if !is_sent && let Some(native) = self.native(connection_id) {
+        let is_sent = self.forwarder.forward_in_order(
+            self.connections,
+            self.slots,
+            self.env,
+            self.connection_id,
+            slot_request,
+        );
+        if !is_sent && let Some(native) = self.connections.native(self.connection_id) {
             native.pending.pop_back();
         }
         is_sent
+    }
+
+    /// Starts a scan. Returns false if it must wait.
+    fn start_scan(&mut self, id: u64, scan: &Scan<'_>) -> bool {
+        let count = if scan.count == 0 { PAGE_KEYS.0 } else { scan.count as usize };
+        let pattern =
+            if scan.pattern.is_empty() { glob_of(scan.prefix) } else { scan.pattern.to_vec() };
+        let filter = if pattern.is_empty() { vec![] } else { vec![b"MATCH".to_vec(), pattern] };
+        let kind = scan_page(&self.env.context, scan.cursor, count.min(PAGE_KEYS.1), filter);
+        let Some(session) = self.connections.session(self.connection_id) else { return false };
+        session.last_command = "scan";
+        let sweep = Sweep::new(kind, session.database, None);
+        let begun = begin_task(self.connections, &mut self.env.context, self.connection_id, || {
+            Task::Sweep(sweep)
+        });
+        if begun {
+            self.push_pending(id, PendingFormat::Answer(AnswerKind::Page));
+        }
+        begun
+    }
+
+    /// Sends a poll to every shard. Returns false if it must wait for the previous poll.
+    pub(super) fn handle_poll(&mut self, poll: &Poll) -> bool {
+        let Some(request_ids) = self.tasks.begin_broadcast(
+            self.connections,
+            &mut self.env.context,
+            self.connection_id,
+            ReplyFormat::Frames,
+        ) else {
+            return false;
+        };
+        self.push_pending(0, PendingFormat::Frame);
+        for (shard, request_id) in (0..).zip(request_ids) {
+            if shard == self.env.context.index {
+                let answer = self.slots.answer_poll(&self.env.context, poll);
+                self.tasks.on_shard_answer(self.connections, request_id, &answer);
+            } else {
+                let request = ShardRequest::Poll(poll.clone());
+                self.env.mesh.batch_for(shard).shard_requests.push((request_id, request));
+            }
+        }
+        true
+    }
+
+    /// Sends an answer that is known now, after any pending replies.
+    fn send_in_order(&mut self, id: u64, answer: Answer<'_>) {
+        let refused = matches!(answer, Answer::Refused(_));
+        let result = if refused { CallResult::Error } else { CallResult::Ok };
+        let number = self
+            .connections
+            .session(self.connection_id)
+            .and_then(|session| session.running_command.take());
+        self.env.context.counters.calls.count(number.unwrap_or(OTHER), result);
+        let mut frame = Vec::new();
+        kv::write_reply(&Reply { id, answer }, &mut frame);
+        self.push_pending(id, PendingFormat::Frame);
+        let (context, connection_id) = (&mut self.env.context, self.connection_id);
+        let reply_seq =
+            self.connections.reserve_reply(context, connection_id, ReplyState::Waiting, None);
+        self.connections.deliver(context, ReplyTo { connection_id, reply_seq, part: 0 }, &frame);
+    }
+
+    fn push_pending(&mut self, id: u64, format: PendingFormat) {
+        if let Some(native) = self.connections.native(self.connection_id) {
+            native.pending.push_back((id, format));
+        }
     }
 }
 
 /// Whether a request may change keys.
 fn is_write(op: &Op<'_>) -> bool {
     !matches!(op, Op::Get(_) | Op::Scan(_) | Op::Topology)
+}
+
+/// The glob pattern for all keys that start with `prefix`; empty if the prefix is empty.
+fn glob_of(prefix: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::with_capacity(prefix.len() + 1);
+    for byte in prefix {
+        if b"*?[]\\^-".contains(byte) {
+            pattern.push(b'\\');
+        }
+        pattern.push(*byte);
+    }
+    if !prefix.is_empty() {
+        pattern.push(b'*');
+    }
+    pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_command::glob;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_prefix_pattern_matches_exactly_the_keys_with_that_prefix(
+            prefix in prop::collection::vec(prop::sample::select(&b"*?[]\\^-ab"[..]), 1..8),
+            text in prop::collection::vec(prop::sample::select(&b"*?[]\\^-ab"[..]), 0..12),
+        ) {
+            let pattern = glob_of(&prefix);
+            prop_assert_eq!(glob::matches(&pattern, &text), text.starts_with(&prefix));
+            let longer = [&prefix[..], &text].concat();
+            prop_assert!(glob::matches(&pattern, &longer));
+        }
+    }
 }

@@ -3,49 +3,23 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use slab::Slab;
-
-use crate::shard::clients::forwarding::requests::CAPACITY_KEPT;
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
 use crate::shard::task::Task;
 use crate::shard::transport::ConnectionId;
 
 /// An event for the task with this connection and reply sequence number: a part number with its
 /// answer, or `None` for a new turn.
-type TaskEvent = (ConnectionId, u64, Option<(u32, Vec<u8>)>);
+pub(super) type TaskEvent = (ConnectionId, u64, Option<(u32, Vec<u8>)>);
 
 #[derive(Debug, Default)]
 pub(crate) struct TaskQueue {
-    pub(crate) events: VecDeque<TaskEvent>,
-    /// Tasks that continue in the next turn.
-    pub(crate) yielded: Vec<TaskEvent>,
+    pub(super) events: VecDeque<TaskEvent>,
     /// Tasks without a client, by the original connection and reply sequence number, which their
     /// answers carry.
-    pub(crate) orphans: BTreeMap<(ConnectionId, u64), Box<Task>>,
-    /// The reply that each unanswered shard request belongs to, by request id.
-    pub(crate) shard_requests: Slab<ReplyTo>,
+    pub(super) orphans: BTreeMap<(ConnectionId, u64), Box<Task>>,
 }
 
 impl TaskQueue {
-    #[inline]
-    pub(crate) fn is_idle(&self) -> bool {
-        self.events.is_empty() && self.yielded.is_empty()
-    }
-
-    /// Makes the tasks that yielded in the last turn runnable.
-    #[inline]
-    pub(crate) fn wake(&mut self) {
-        if !self.yielded.is_empty() {
-            self.events.extend(self.yielded.drain(..));
-        }
-    }
-
-    /// Frees the capacity that a burst of events left behind.
-    pub(crate) fn shrink(&mut self) {
-        self.events.shrink_to(CAPACITY_KEPT.max(2 * self.events.len()));
-        self.yielded.shrink_to(CAPACITY_KEPT.max(2 * self.yielded.len()));
-    }
-
     /// Keeps the writing tasks of a client that has disconnected.
     pub(crate) fn adopt_orphans(&mut self, connection_id: ConnectionId, replies: &mut ReplyOrder) {
         for (reply_seq, state) in replies.take_pending() {
@@ -91,14 +65,14 @@ mod tests {
         shard.received(client, command);
         (0..3).for_each(|_| shard.turn());
         shard.closed(client);
-        !shard.clients.tasks.orphans.is_empty()
+        !shard.clients.connections.task_queue.orphans.is_empty()
     }
 
     fn finish(shard: &mut Shard) -> usize {
         while shard.deadline() <= shard.env.context.now.moment {
             shard.turn();
         }
-        assert!(shard.clients.tasks.orphans.is_empty());
+        assert!(shard.clients.connections.task_queue.orphans.is_empty());
         shard.env.context.counters.tally.led()
     }
 
@@ -108,7 +82,7 @@ mod tests {
         let transaction = [b"MULTI\r\n", &on_all("DEL", false)[..], b"SET key:0 1\r\nEXEC\r\n"];
         assert!(begin(&mut shard, &on_all("MSET", true)));
         assert_eq!(finish(&mut shard), KEYS);
-        assert!(!begin(&mut shard, &on_all("MGET", false)), "nobody wants to know");
+        assert!(!begin(&mut shard, &on_all("MGET", false)), "a read is abandoned");
         assert!(begin(&mut shard, &transaction.concat()));
         assert_eq!(finish(&mut shard), 1);
     }
@@ -117,7 +91,7 @@ mod tests {
     fn a_write_completes_on_siblings_after_its_client_disconnects() {
         let mut shards = pair(Now::default());
         assert!(begin(&mut shards[0], &on_all("MSET", true)));
-        while !shards[0].clients.tasks.orphans.is_empty() {
+        while !shards[0].clients.connections.task_queue.orphans.is_empty() {
             exchange(&mut shards);
         }
         assert_eq!(

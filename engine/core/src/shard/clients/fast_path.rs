@@ -1,0 +1,73 @@
+//! The fast path of GET, SET and other commands on one slot.
+//!
+//! The command executes at once and writes its reply straight into the outbox: no request, no
+//! pending reply and no allocation. [`slots::fast_path`](crate::shard::slots::fast_path) decides
+//! whether the slot allows it. Any other command is [dispatched](super::dispatch).
+
+use piccolo_command::Place;
+use piccolo_resp::{Args, Span};
+
+use super::batch::Item;
+use super::connection::{Connection, Connections};
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+use crate::shard::slots::fast_path::{Call, Siblings, run_at_sibling};
+use crate::shard::transport::ConnectionId;
+
+/// Executes commands as long as each can take the fast path, in this shard or in an idle
+/// sibling. Returns how many were executed.
+#[inline]
+pub(crate) fn run_fast_path(
+    connections: &mut Connections,
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    connection_id: ConnectionId,
+    items: &[Item],
+    spans: &[Span],
+    siblings: &mut dyn Siblings,
+) -> usize {
+    let Some(connection) = connections.get_mut(connection_id) else { return items.len() };
+    let Connection { inbox, outbox, session, turn_output_limit, .. } = connection;
+    if !session.allows_fast_path() {
+        return 0;
+    }
+    let (unread, mut last) = (inbox.unread(), None);
+    let (ShardEnv { context, lender, .. }, mut done) = (env, 0);
+    for item in items {
+        let (Some(key_location), Ok(command)) = (item.key_location, &item.command) else {
+            break;
+        };
+        if outbox.exceeds(*turn_output_limit) || matches!(command.place, Place::Script(_)) {
+            break;
+        }
+        let args = Args::new(unread, item.spans_of(spans))
+            .with_hash(u16::from(command.keys.first), key_location.hash);
+        let call =
+            Call { command, args, slot: key_location.slot, database: session.database, lender };
+        let start = outbox.bytes.len();
+        let mut reply = outbox.reply(session.resp3);
+        let is_executed = if let Some(slot_index) = key_location.slot_index {
+            slots.run_fast_path(context, slot_index as usize, context.now, &call, &mut reply)
+        } else {
+            let sibling = slots.partition.sibling_of(key_location.slot);
+            sibling.is_some_and(|at| run_at_sibling(siblings, at, context, &call, &mut reply))
+        };
+        if !is_executed {
+            break;
+        }
+        match outbox.bytes.get(start) {
+            Some(b'-') => {
+                context.counters.calls.count_error(command.number, &outbox.bytes[start..]);
+            }
+            _ => context.counters.calls.count_ok(command.number),
+        }
+        (done, last) = (done + 1, Some(*command));
+    }
+    if let Some(command) = last {
+        context.counters.commands += done as u64;
+        session.last_command = command.name;
+        session.active = context.now.moment;
+        session.grow_read_ahead();
+    }
+    done
+}
