@@ -112,8 +112,9 @@ impl Connection {
     /// The client's last command, for the slow log.
     pub(crate) fn last_command(&self) -> LoggedCommand {
         let (session, command) = (&self.session, self.inbox.last_command());
-        let command = if command.is_empty() { session.last_command.as_bytes() } else { command };
-        LoggedCommand::new(command, session.address, &session.name)
+        let command =
+            if command.is_empty() { session.info.last_command.as_bytes() } else { command };
+        LoggedCommand::new(command, session.info.address, &session.info.name)
     }
 }
 

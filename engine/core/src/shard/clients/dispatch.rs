@@ -105,11 +105,11 @@ impl Clients {
             // The command is parsed again once the client has read some replies.
             return ControlFlow::Break(false);
         }
-        session.active = context.now.moment;
+        session.info.active = context.now.moment;
         session.read_ahead = session.read_ahead.saturating_mul(2);
         match &item.command {
             Ok(command) => {
-                session.last_command = command.name;
+                session.info.last_command = command.name;
                 (session.running_command, session.last_result) =
                     (Some(command.number), CallResult::Ok);
                 ControlFlow::Continue((command, std::mem::take(inbox)))

@@ -65,8 +65,8 @@ pub(crate) fn run_fast_path(
     }
     if let Some(command) = last {
         context.counters.commands += done as u64;
-        session.last_command = command.name;
-        session.active = context.now.moment;
+        session.info.last_command = command.name;
+        session.info.active = context.now.moment;
         session.grow_read_ahead();
     }
     done

@@ -65,18 +65,29 @@ pub(crate) enum Pause {
     UntilUnpaused,
 }
 
-/// The state of one client.
+/// What CLIENT LIST and the slow log report about a client. It does not affect its commands.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct ClientInfo {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     /// The local address that the client connected to.
     pub(crate) local: SocketAddr,
     /// The socket's file descriptor.
     pub(crate) descriptor: i32,
-    pub(crate) listener_kind: ListenerKind,
     pub(crate) name: Vec<u8>,
+    /// The name and version from CLIENT SETINFO.
     pub(crate) library: (Vec<u8>, Vec<u8>),
+    pub(crate) opened: Moment,
+    /// When the client last sent a command.
+    pub(crate) active: Moment,
+    pub(crate) last_command: &'static str,
+}
+
+/// The state of one client.
+#[derive(Debug)]
+pub(crate) struct Session {
+    pub(crate) info: ClientInfo,
+    pub(crate) listener_kind: ListenerKind,
     pub(crate) resp3: bool,
     pub(crate) database: Database,
     /// The text for the next EVALSHA has already been looked up in the cluster.
@@ -94,9 +105,6 @@ pub(crate) struct Session {
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watched: WatchList,
     pub(crate) pause: Pause,
-    pub(crate) opened: Moment,
-    pub(crate) active: Moment,
-    pub(crate) last_command: &'static str,
     /// Size of the server command that is running; zero if none is.
     pub(crate) server_command_bytes: usize,
     /// The number of the running command, until it is counted or moved to its pending reply.
@@ -111,14 +119,20 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(id: u64, new_client: NewClient, settings: &Settings, now: Moment) -> Self {
         let NewClient { address, local, door: listener_kind, descriptor } = new_client;
-        Self {
+        let info = ClientInfo {
             id,
             address,
             local,
             descriptor,
-            listener_kind,
             name: Vec::new(),
             library: (Vec::new(), Vec::new()),
+            opened: now,
+            active: now,
+            last_command: "",
+        };
+        Self {
+            info,
+            listener_kind,
             resp3: false,
             database: Database::FIRST,
             has_looked_up_script: false,
@@ -131,9 +145,6 @@ impl Session {
             transaction: None,
             watched: WatchList::default(),
             pause: Pause::No,
-            opened: now,
-            active: now,
-            last_command: "",
             server_command_bytes: 0,
             running_command: None,
             last_result: CallResult::Ok,
@@ -188,7 +199,7 @@ impl Session {
 
     /// Clears the state that RESET clears.
     pub(crate) fn reset(&mut self) {
-        self.name.clear();
+        self.info.name.clear();
         self.resp3 = false;
         self.authenticated = false;
         self.transaction = None;

@@ -39,8 +39,11 @@ impl ServerCall<'_> {
         match parse(args, self.env.context.now.moment) {
             Ok(ClientCommand::Own(own)) => self.client_own(own),
             Ok(ClientCommand::AllShards(mut request, format)) => {
-                let own =
-                    self.clients.connections.session(self.connection_id).map(|session| session.id);
+                let own = self
+                    .clients
+                    .connections
+                    .session(self.connection_id)
+                    .map(|session| session.info.id);
                 if let (ShardRequest::KillClients(filter), ReplyFormat::Count) =
                     (&mut request, format)
                 {
@@ -62,23 +65,25 @@ impl ServerCall<'_> {
             Own::FixedInteger(number) => self.send_reply(|reply| reply.integer(number)),
             Own::FixedOk => self.send_ok(),
             Own::Id => {
-                let id = session.id;
+                let id = session.info.id;
                 self.send_reply(|reply| reply.integer(id as i64));
             }
             Own::Name => {
-                let name = session.name.clone();
+                let name = session.info.name.clone();
                 self.send_reply(|reply| match &name[..] {
                     b"" => reply.null(),
                     name => reply.bulk(name),
                 });
             }
             Own::SetName(name) => {
-                session.name = name;
+                session.info.name = name;
                 self.send_ok();
             }
             Own::SetLibrary(name, version) => {
-                session.library.0 = name.unwrap_or(std::mem::take(&mut session.library.0));
-                session.library.1 = version.unwrap_or(std::mem::take(&mut session.library.1));
+                session.info.library.0 =
+                    name.unwrap_or(std::mem::take(&mut session.info.library.0));
+                session.info.library.1 =
+                    version.unwrap_or(std::mem::take(&mut session.info.library.1));
                 self.send_ok();
             }
             Own::Info => {

@@ -60,9 +60,9 @@ impl ServerCall<'_> {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         (session.authenticated, session.resp3) = (true, resp3);
         if let Some(name) = name {
-            session.name = name;
+            session.info.name = name;
         }
-        let (id, listener_kind) = (session.id, session.listener_kind);
+        let (id, listener_kind) = (session.info.id, session.listener_kind);
         self.send_reply(|reply| write_hello(id, resp3, listener_kind, reply));
     }
 

@@ -7,7 +7,7 @@ use piccolo_resp::Reply;
 use super::ServerCommands;
 use super::client_list::line_of;
 use crate::shard::clients::Clients;
-use crate::shard::clients::session::Session;
+use crate::shard::clients::session::ClientInfo;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
 use crate::shard::slots::Slots;
@@ -26,7 +26,8 @@ impl ServerCommands {
         match request {
             ShardRequest::ListClients(ids) => {
                 let is_wanted = |id| ids.as_ref().is_none_or(|ids| ids.contains(&id));
-                let wanted = clients.connections.iter().filter(|one| is_wanted(one.session.id));
+                let wanted =
+                    clients.connections.iter().filter(|one| is_wanted(one.session.info.id));
                 let lines: String = wanted.map(|one| line_of(one, context.now.moment)).collect();
                 reply.bulk(lines.as_bytes());
             }
@@ -55,7 +56,8 @@ impl ServerCommands {
 }
 
 fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
-    let matching = clients.connections.iter().filter(|one| matches_filter(filter, &one.session));
+    let matching =
+        clients.connections.iter().filter(|one| matches_filter(filter, &one.session.info));
     let killed: Vec<_> =
         matching.map(|one| (one.id, one.session.server_command_bytes > 0)).collect();
     for (connection_id, is_caller) in &killed {
@@ -69,13 +71,13 @@ fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
     killed.len() as i64
 }
 
-fn matches_filter(filter: &KillFilter, session: &Session) -> bool {
+fn matches_filter(filter: &KillFilter, info: &ClientInfo) -> bool {
     let is = |wanted: &Option<String>, address: SocketAddr| {
         wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
     };
     !filter.matches_none
-        && filter.id.is_none_or(|id| id == session.id)
-        && is(&filter.address, session.address)
-        && is(&filter.local, session.local)
-        && filter.skip_id != Some(session.id)
+        && filter.id.is_none_or(|id| id == info.id)
+        && is(&filter.address, info.address)
+        && is(&filter.local, info.local)
+        && filter.skip_id != Some(info.id)
 }

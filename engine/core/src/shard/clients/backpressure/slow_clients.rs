@@ -92,7 +92,7 @@ pub(crate) fn largest_over_budget(
 
 /// Logs and counts that a client is disconnected.
 pub(crate) fn report(context: &mut Context, connection: &Connection, why: &str) {
-    context.warn(format!("client {} {why}: disconnected", connection.session.address));
+    context.warn(format!("client {} {why}: disconnected", connection.session.info.address));
     context.counters.slow_clients_closed += 1;
 }
 

@@ -57,7 +57,7 @@ impl NativeCall<'_> {
         else {
             return false;
         };
-        session.last_command = NAME;
+        session.info.last_command = NAME;
         self.connections.send_native_now(self.connection_id, request.id, answer);
         true
     }
@@ -111,7 +111,7 @@ impl NativeCall<'_> {
                 return false;
             };
             native.batch.push(&Reply { id, answer }, &mut outbox.bytes);
-            (session.database, session.last_command) = (database, NAME);
+            (session.database, session.info.last_command) = (database, NAME);
             context.counters.commands += 1;
             *requests_left -= 1;
             true

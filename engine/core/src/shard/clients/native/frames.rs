@@ -65,7 +65,7 @@ impl NativeCall<'_> {
         if *closing || !session.try_resume() || outbox.is_full() {
             return;
         }
-        session.active = self.env.context.now.moment;
+        session.info.active = self.env.context.now.moment;
         // Take the inbox out while requests borrow from it.
         let mut inbox = std::mem::take(inbox);
         let result = self.read_frames(&mut inbox);
@@ -287,7 +287,7 @@ fn on_hello(
     };
     let Connection { outbox, session, .. } = connection;
     session.authenticated = true;
-    session.name = hello.name.as_bytes().to_vec();
+    session.info.name = hello.name.as_bytes().to_vec();
     if let Some(native) = &mut session.native {
         native.has_hello = true;
         native.is_watcher = hello.features & WATCHING != 0;

@@ -94,7 +94,7 @@ impl NativeCall<'_> {
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         let database = session.database;
         let (slot, kind) = (database.home(request.key), RequestKind::Sweep);
-        (session.last_command, session.running_command) = (name, Some(number_of(name)));
+        (session.info.last_command, session.running_command) = (name, Some(number_of(name)));
         if session.replies.is_empty()
             && let Some(slot_index) =
                 self.slots.fast_path_index(&self.env.context, slot, database, write)
@@ -132,7 +132,7 @@ impl NativeCall<'_> {
         let filter = if pattern.is_empty() { vec![] } else { vec![b"MATCH".to_vec(), pattern] };
         let kind = scan_page(&self.env.context, scan.cursor, count.min(PAGE_KEYS.1), filter);
         let Some(session) = self.connections.session(self.connection_id) else { return false };
-        session.last_command = "scan";
+        session.info.last_command = "scan";
         let sweep = Sweep::new(kind, session.database, None);
         let begun = begin_task(self.connections, &mut self.env.context, self.connection_id, || {
             Task::Sweep(sweep)
