@@ -3,26 +3,21 @@
 //! [`command`](piccolo_command).
 
 mod client;
-mod client_list;
 mod cluster;
 mod config;
 pub(crate) mod dispatch;
 mod hello;
 mod info;
-mod keyspace;
-mod latency;
-mod packing;
 mod persistence;
 mod shard_requests;
 mod shutdown;
 mod slowlog;
 mod stateless;
-mod topology;
 mod transaction;
 
 use crate::shard::mesh::shard_request::StatsBaseline;
+use cluster::TopologyCache;
 pub(crate) use persistence::last_save;
-use topology::TopologyCache;
 
 /// A shard's state for these commands.
 #[derive(Debug, Default)]

@@ -8,7 +8,6 @@ mod cross_slot;
 mod cursor;
 mod exec;
 mod gather;
-mod key_counts;
 mod keyspace_info;
 mod multi_pop;
 mod script_texts;
@@ -17,14 +16,12 @@ mod slot_request;
 mod split;
 mod sweep;
 mod transaction;
-mod watch;
 
 pub(crate) use broadcast::{Broadcast, ReplyFormat};
 pub(crate) use cross_slot::CrossSlot;
 pub(crate) use cursor::Cursor;
 pub(crate) use exec::{Exec, LocalReply, MultiSlotTask, with_args};
-pub(crate) use key_counts::KeyCounts;
-pub(crate) use keyspace_info::{KEY_COUNT_WAIT, KeyspaceInfo};
+pub(crate) use keyspace_info::{KEY_COUNT_WAIT, KeyCounts, KeyspaceInfo};
 pub(crate) use script_texts::{ScriptTexts, TextOperation};
 pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
 pub(crate) use slot_request::SlotRequest;
@@ -33,9 +30,8 @@ pub(crate) use slot_request::command;
 pub(crate) use split::Split;
 pub(crate) use sweep::{Scan, Sweep, SweepKind};
 pub(crate) use transaction::{
-    Queued, TRANSACTION_BYTES_MAX, Transaction, WATCHED_BYTES, WatchList, Watched,
+    Queued, TRANSACTION_BYTES_MAX, Transaction, WATCHED_BYTES, Watch, WatchList, Watched,
 };
-pub(crate) use watch::Watch;
 
 use piccolo_resp::Reply;
 

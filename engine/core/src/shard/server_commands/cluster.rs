@@ -1,5 +1,7 @@
 //! The CLUSTER command: describes the cluster as a Redis Cluster node would.
 
+use std::sync::Arc;
+
 use piccolo_command as command;
 use piccolo_gossip::State;
 use piccolo_resp::{Args, Reply, number};
@@ -8,16 +10,60 @@ use piccolo_schema::key_slot::slot_of;
 
 use super::dispatch::ServerCall;
 use super::info;
-use super::topology::Listing;
 use crate::shard::clients::dispatch::moved::redis_address;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::clients::topology::{LedRange, led_ranges};
 use crate::shard::context::members::{Members, NodeView};
-use crate::shard::slots::routes::Destination;
+use crate::shard::slots::routes::{Destination, Routes};
 use crate::shard::task::{SlotQuery, SlotQueryKind, Task};
 
 pub(super) const DISABLED: &str = "ERR This instance has cluster support disabled";
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
+
+/// Kinds of cached replies, times the versions of RESP.
+const CACHED_REPLIES: usize = 6;
+
+/// The kind of a cached reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Listing {
+    Slots,
+    Shards,
+    Nodes,
+}
+
+/// Caches the replies to CLUSTER SLOTS, SHARDS and NODES.
+///
+/// Clients request them in bursts, for instance after a node failure. So the encoded replies are
+/// kept until a route or a member changes.
+#[derive(Debug, Default)]
+pub(super) struct TopologyCache {
+    /// The number of route changes when `cached` was encoded.
+    routes: u64,
+    cached: [Option<Arc<[u8]>>; CACHED_REPLIES],
+}
+
+impl TopologyCache {
+    /// The cached reply of a kind; on a miss, `encode` builds it.
+    fn reply(
+        &mut self,
+        kind: Listing,
+        resp3: bool,
+        routes: &Routes,
+        encode: impl FnOnce() -> Vec<u8>,
+    ) -> Arc<[u8]> {
+        if self.routes != routes.changes() {
+            self.cached = Default::default();
+            self.routes = routes.changes();
+        }
+        let index = kind as usize * 2 + usize::from(resp3);
+        if let Some(cached) = &self.cached[index] {
+            return cached.clone();
+        }
+        let reply: Arc<[u8]> = encode().into();
+        self.cached[index] = Some(reply.clone());
+        reply
+    }
+}
 
 impl ServerCall<'_> {
     /// Returns false if the command must wait for earlier commands.

@@ -2,11 +2,12 @@
 
 use piccolo_command::glob;
 use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_store::Policy;
+use piccolo_store::collection::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 
 use super::dispatch::ServerCall;
 use super::info;
-use super::packing::PACKING;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
@@ -18,6 +19,28 @@ const NO_REWRITE: &str = "ERR Rewriting config file: not supported, edit the fil
      SET lasts until the node restarts";
 
 const NO_INTEGER: &str = "argument couldn't be parsed into an integer";
+
+/// Redis' settings for the compact encoding of collections (listpack, ziplist, intset). Here the
+/// limits are fixed. No reply about elements depends on them, so CONFIG SET accepts any number to
+/// keep tuning tools working; CONFIG GET reports the actual limits.
+///
+/// Each is listed under its current and its former Redis name.
+const PACKING: [(&str, usize); 14] = [
+    ("hash-max-listpack-entries", PACKED_FIELDS_MAX),
+    ("hash-max-listpack-value", PACKED_BYTES_MAX),
+    ("hash-max-ziplist-entries", PACKED_FIELDS_MAX),
+    ("hash-max-ziplist-value", PACKED_BYTES_MAX),
+    ("list-compress-depth", 0),
+    ("list-max-listpack-size", PACKED_ELEMENTS_MAX),
+    ("list-max-ziplist-size", PACKED_ELEMENTS_MAX),
+    ("set-max-intset-entries", PACKED_ELEMENTS_MAX),
+    ("set-max-listpack-entries", PACKED_ELEMENTS_MAX),
+    ("set-max-listpack-value", PACKED_BYTES_MAX),
+    ("zset-max-listpack-entries", PACKED_ELEMENTS_MAX),
+    ("zset-max-listpack-value", PACKED_BYTES_MAX),
+    ("zset-max-ziplist-entries", PACKED_ELEMENTS_MAX),
+    ("zset-max-ziplist-value", PACKED_BYTES_MAX),
+];
 
 /// CONFIG GET pattern ..
 pub(crate) fn get(

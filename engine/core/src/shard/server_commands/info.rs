@@ -3,29 +3,39 @@
 //! Redis features that do not exist here (forks, a replication backlog, files) have no fields,
 //! except the few without which some tool fails.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use piccolo_command::number::{CommandNumber, OTHER};
 use piccolo_command::{self as command, REDIS_VERSION};
 use piccolo_resp::Args;
+use piccolo_schema::features::KEY_COUNTS;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::Policy;
+use piccolo_store::slot_set::SlotSet;
 
+use super::dispatch::ServerCall;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::mesh::shard_request::StatsBaseline;
+use crate::shard::slots::routes::Destination;
+use crate::shard::task::{KeyspaceInfo, Task};
 use crate::stats::calls::CallResult;
 use crate::stats::counters::SharedCounters;
 use crate::stats::info::Process;
 
+/// Seconds of a day.
+const DAY: u64 = 86_400;
+
 /// The inputs of INFO.
-pub(super) struct InfoInput<'a> {
-    pub(super) context: &'a Context,
+struct InfoInput<'a> {
+    context: &'a Context,
     /// The values to subtract from the counters.
-    pub(super) baseline: &'a StatsBaseline,
+    baseline: &'a StatsBaseline,
     /// The port on which the client connected.
-    pub(super) listener_kind: ListenerKind,
+    listener_kind: ListenerKind,
     /// Whether keys of the client's database may be evicted. Job queues check the policy and warn.
-    pub(super) is_cache: bool,
+    is_cache: bool,
 }
 
 /// Writes the lines of one section.
@@ -64,6 +74,58 @@ const COUNTS: [(&str, Field); 11] = [
     ("piccolo_bounced_commands", |shared| shared.bounced.get()),
 ];
 
+impl ServerCall<'_> {
+    /// The text of INFO, up to the title of the keyspace section.
+    pub(super) fn info_text(&self, args: &Args<'_>, listener_kind: ListenerKind) -> String {
+        let (context, baseline) = (&self.env.context, &self.server_commands.baseline);
+        let client = self.clients.connections.get(self.connection_id);
+        let is_cache = client.is_none_or(|client| client.session.database.is_cache());
+        info(&InfoInput { context, baseline, listener_kind, is_cache }, args)
+    }
+
+    /// Begins the reply to INFO. Returns false if it has to wait for earlier commands.
+    pub(super) fn info_with_keyspace(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.connection_id) else {
+            return true;
+        };
+        if !session.pause_until_answered() {
+            return false;
+        }
+        let listener_kind = session.listener_kind;
+        let info = self.keyspace_info(args, listener_kind);
+        self.begin_task(|| Task::KeyspaceInfo(info))
+    }
+
+    /// Counts the keys that DBSIZE counts at this port, but waits for no node known to be down.
+    pub(super) fn keyspace_info(
+        &self,
+        args: &Args<'_>,
+        listener_kind: ListenerKind,
+    ) -> KeyspaceInfo {
+        let context = &self.env.context;
+        let peers_count = context.members.features & KEY_COUNTS != 0;
+        let (mut groups, mut uncounted) = (BTreeMap::<NodeId, SlotSet>::new(), 0);
+        for slot in Slot::all() {
+            let leader = match self.slots.destination(context, slot, 0) {
+                Destination::Here | Destination::Sibling(_) => Some(context.me),
+                _ if listener_kind == ListenerKind::Cluster => continue,
+                Destination::Peer(node, _) => Some(node)
+                    .filter(|node| peers_count && !self.env.peers.silence.is_silent(*node)),
+                Destination::Nowhere => None,
+            };
+            match leader {
+                Some(node) => groups.entry(node).or_default().insert(slot),
+                None => uncounted += 1,
+            }
+        }
+        KeyspaceInfo::new(
+            self.info_text(args, listener_kind),
+            groups.into_values().collect(),
+            uncounted,
+        )
+    }
+}
+
 /// The current values of the counters.
 pub(crate) fn counts(context: &Context) -> StatsBaseline {
     publish(context);
@@ -82,11 +144,8 @@ fn publish(context: &Context) {
     shared.publish_rest(&context.counters);
 }
 
-/// Seconds of a day.
-const DAY: u64 = 86_400;
-
 /// The text of INFO, for the requested sections.
-pub(super) fn info(input: &InfoInput<'_>, args: &Args<'_>) -> String {
+fn info(input: &InfoInput<'_>, args: &Args<'_>) -> String {
     input.context.published().publish_sizes(&input.context.counters);
     let mut text = String::new();
     for (title, is_default, write) in SECTIONS {

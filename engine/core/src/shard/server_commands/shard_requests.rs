@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use piccolo_resp::Reply;
 
 use super::ServerCommands;
-use super::client_list::line_of;
+use super::client::line_of;
 use crate::shard::clients::Clients;
 use crate::shard::clients::session::ClientInfo;
 use crate::shard::env::ShardEnv;

@@ -6,22 +6,17 @@ use piccolo_resp::{Args, Reply, number};
 
 use super::cluster::DISABLED;
 use super::dispatch::ServerCall;
-use super::info::InfoInput;
-use super::{config, info, latency, persistence};
+use super::{config, persistence};
 use crate::shard::clients::dispatch::select::selectable_database;
 use crate::shard::clients::session::ListenerKind;
+
+const DOCTOR: &str = "No latency events are recorded: Piccolo has no latency monitor. SLOWLOG GET \
+     lists slow event-loop turns.\n";
+
 /// Clients and health checks recognize the error code and retry.
 const LOADING: &str = "LOADING this node has not joined a cluster yet";
 
 impl ServerCall<'_> {
-    /// The text of INFO, up to the title of the keyspace section.
-    pub(super) fn info_text(&self, args: &Args<'_>, listener_kind: ListenerKind) -> String {
-        let (context, baseline) = (&self.env.context, &self.server_commands.baseline);
-        let client = self.clients.connections.get(self.connection_id);
-        let is_cache = client.is_none_or(|client| client.session.database.is_cache());
-        info::info(&InfoInput { context, baseline, listener_kind, is_cache }, args)
-    }
-
     /// Answers a command without changing connection state. These may also run in a transaction.
     pub(super) fn stateless_answer(
         &self,
@@ -52,7 +47,7 @@ impl ServerCall<'_> {
             SessionCommand::Config => config::get(&self.env.context, args, listener_kind, reply),
             SessionCommand::Info => reply.verbatim(*b"txt", &self.info_text(args, listener_kind)),
             SessionCommand::Help => command::help::write(args, reply),
-            SessionCommand::Latency => latency::answer(args, reply),
+            SessionCommand::Latency => latency(args, reply),
             SessionCommand::Wait => {
                 wait(args, self.env.context.acknowledging_followers(), reply);
             }
@@ -86,5 +81,16 @@ fn wait(args: &Args<'_>, followers: usize, reply: &mut Reply<'_>) {
         None => reply.error("ERR timeout is not an integer or out of range"),
         Some(..0) => reply.error("ERR timeout is negative"),
         Some(_) => reply.integer(followers as i64),
+    }
+}
+
+/// LATENCY. No events are recorded, so every subcommand reports none.
+fn latency(args: &Args<'_>, reply: &mut Reply<'_>) {
+    match args.get(1).to_ascii_lowercase().as_slice() {
+        b"doctor" => reply.verbatim(*b"txt", DOCTOR),
+        b"histogram" => reply.map(0),
+        // The number of event series that were reset.
+        b"reset" => reply.integer(0),
+        _ => reply.array(0),
     }
 }

@@ -20,8 +20,7 @@ use super::keyspace_info::KeyspaceInfo;
 use super::slot_request::{SlotRequest, command, is_error, is_refusal};
 use super::split::Split;
 use super::sweep::Sweep;
-use super::transaction::{Queued, Watched};
-use super::watch::version_requests;
+use super::transaction::{Queued, Watched, version_requests};
 
 const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
     slots. Read the keys before you retry.";

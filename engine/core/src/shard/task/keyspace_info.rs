@@ -1,21 +1,26 @@
 //! The reply to INFO with its keyspace section, which adds up the key counts of many shards.
 //!
-//! Many clients send INFO on each connect, so this asks each shard once, not each slot as DBSIZE
-//! does. A request goes to the leader of one uncounted slot, and that shard counts all requested
-//! slots that it leads. No slot is counted twice, even while leaders change.
+//! Many clients send INFO on each connect, so this queries each shard once, not each slot as
+//! DBSIZE does. A request goes to the leader of one uncounted slot, and that shard counts all
+//! requested slots that it leads. No slot is counted twice, even while leaders change.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
-use piccolo_resp::Reply;
+use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
-use super::key_counts::KeyCounts;
-use super::slot_request::SlotRequest;
+use super::slot_request::{SlotRequest, command};
 
 /// How long a request waits for a leader. Short, because monitoring needs INFO most in an outage.
 pub(crate) const KEY_COUNT_WAIT: Duration = Duration::from_secs(1);
+
+/// The prefix of a request. Its one argument is a bitmap of the slots to count.
+const REQUEST_HEAD: &[u8] = b"*2\r\n$14\r\nSHARD.KEYSPACE\r\n";
 
 /// INFO, waiting for its last section.
 #[derive(Debug)]
@@ -77,4 +82,90 @@ impl KeyspaceInfo {
         };
         reply.verbatim(*b"txt", &text);
     }
+}
+
+/// The counts of one database.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DatabaseCounts {
+    /// As DBSIZE counts them: with expired keys that are not deleted yet.
+    pub(crate) keys: u64,
+    /// Keys with a time to live.
+    pub(crate) expiring: u64,
+    /// How many of those were sampled, and the sum of their times to live.
+    pub(crate) samples: u64,
+    pub(crate) sampled_millis: u64,
+}
+
+/// The counts of each database that has keys, by its number.
+#[derive(Debug, Default)]
+pub(crate) struct KeyCounts(pub(crate) BTreeMap<u64, DatabaseCounts>);
+
+impl KeyCounts {
+    /// A request that a shard count the keys in those of `slots` that it leads.
+    fn request(slots: &SlotSet) -> Vec<u8> {
+        command(&[b"SHARD.KEYSPACE", &bitmap(slots)])
+    }
+
+    /// Whether `body` is a [request](Self::request).
+    #[inline]
+    pub(crate) fn is_request(body: &[u8]) -> bool {
+        body.starts_with(REQUEST_HEAD)
+    }
+
+    /// The slots that a request names.
+    pub(crate) fn requested(body: &[u8]) -> impl Iterator<Item = Slot> {
+        slots_in(body.strip_prefix(REQUEST_HEAD).and_then(value::bulk).unwrap_or_default())
+    }
+
+    /// Answers a request: the slots that were `counted`, then five numbers for each database.
+    pub(crate) fn write_answer(&self, counted: &SlotSet, reply: &mut Reply<'_>) {
+        reply.array(1 + 5 * self.0.len());
+        reply.bulk(&bitmap(counted));
+        for (&number, counts) in &self.0 {
+            let DatabaseCounts { keys, expiring, samples, sampled_millis } = *counts;
+            for field in [number, keys, expiring, samples, sampled_millis] {
+                reply.integer(i64::try_from(field).unwrap_or(i64::MAX));
+            }
+        }
+    }
+
+    /// Adds the counts in an answer, and returns the slots that they cover: none for an error.
+    fn add_answer<'a>(&mut self, answer: &'a [u8]) -> impl Iterator<Item = Slot> + use<'a> {
+        let mut items = value::array_items(answer).into_iter().flatten();
+        let counted = items.next().and_then(value::bulk).unwrap_or_default();
+        let fields: Vec<u64> = items.filter_map(value::integer).map(i64::unsigned_abs).collect();
+        for &[number, keys, expiring, samples, sampled_millis] in fields.as_chunks().0 {
+            let sum = self.0.entry(number).or_default();
+            sum.keys = sum.keys.saturating_add(keys);
+            sum.expiring = sum.expiring.saturating_add(expiring);
+            sum.samples = sum.samples.saturating_add(samples);
+            sum.sampled_millis = sum.sampled_millis.saturating_add(sampled_millis);
+        }
+        slots_in(counted)
+    }
+}
+
+/// The lines of INFO's keyspace section.
+impl fmt::Display for KeyCounts {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(number, counts)| {
+            let DatabaseCounts { keys, expiring, samples, sampled_millis } = *counts;
+            let average = sampled_millis / samples.max(1);
+            write!(out, "db{number}:keys={keys},expires={expiring},avg_ttl={average}\r\n")
+        })
+    }
+}
+
+fn bitmap(slots: &SlotSet) -> Vec<u8> {
+    let mut bytes = vec![0; usize::from(Slot::COUNT) / 8];
+    for slot in slots.iter() {
+        bytes[slot.index() / 8] |= 1 << (slot.index() % 8);
+    }
+    bytes
+}
+
+fn slots_in(bitmap: &[u8]) -> impl Iterator<Item = Slot> {
+    Slot::all().filter(move |slot| {
+        bitmap.get(slot.index() / 8).is_some_and(|byte| byte & (1 << (slot.index() % 8)) != 0)
+    })
 }
