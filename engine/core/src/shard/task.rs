@@ -20,7 +20,7 @@ mod transaction;
 pub(crate) use broadcast::{Broadcast, ReplyFormat};
 pub(crate) use cross_slot::CrossSlot;
 pub(crate) use cursor::Cursor;
-pub(crate) use exec::{Exec, LocalReply, MultiSlotTask, with_args};
+pub(crate) use exec::{Exec, LocalReply, multi_key_task, with_args};
 pub(crate) use keyspace_info::{KEY_COUNT_WAIT, KeyCounts, KeyspaceInfo};
 pub(crate) use script_texts::{ScriptTexts, TextOperation};
 pub(crate) use slot_query::{SlotQuery, SlotQueryKind};

@@ -17,8 +17,7 @@ use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::task;
 use crate::shard::task::{
-    Exec, LocalReply, MultiSlotTask, Queued, Task, Transaction, WATCHED_BYTES, Watch, WatchList,
-    Watched,
+    Exec, LocalReply, Queued, Task, Transaction, WATCHED_BYTES, Watch, WatchList, Watched,
 };
 
 /// The reply to EXEC after a command could not be queued.
@@ -86,16 +85,12 @@ impl ServerCall<'_> {
             match queued.command.place {
                 Place::Sweep(sweep) => task::with_args(queued, |args| {
                     let kind = sweep_kind(&self.env.context, sweep, args).ok()?;
-                    Some(MultiSlotTask::Sweep(task::Sweep::new(
-                        kind,
-                        queued.database,
-                        only.clone(),
-                    )))
+                    Some(Task::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
                 }),
                 Place::Session(SessionCommand::Info) => task::with_args(queued, |args| {
-                    Some(MultiSlotTask::KeyspaceInfo(self.keyspace_info(args, listener_kind)))
+                    Some(Task::KeyspaceInfo(self.keyspace_info(args, listener_kind)))
                 }),
-                _ => MultiSlotTask::from_keys(queued, self.clients.connections.budget.bytes_max()),
+                _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
             }
         });
         exec.selects = transaction.selected;

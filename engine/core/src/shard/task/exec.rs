@@ -15,11 +15,10 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 
+use super::Task;
 use super::cross_slot::CrossSlot;
-use super::keyspace_info::KeyspaceInfo;
 use super::slot_request::{SlotRequest, command, is_error, is_refusal};
 use super::split::Split;
-use super::sweep::Sweep;
 use super::transaction::{Queued, Watched, version_requests};
 
 const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
@@ -35,73 +34,7 @@ enum Step {
     /// Run one transaction per slot, with the commands at these queue positions.
     PerSlot(BTreeMap<Slot, Vec<usize>>),
     /// Run one command that spans several slots.
-    MultiSlot(usize, Box<MultiSlotTask>),
-}
-
-/// A queued command that spans several slots.
-#[derive(Debug)]
-pub(crate) enum MultiSlotTask {
-    Split(Split),
-    CrossSlot(CrossSlot),
-    Sweep(Sweep),
-    KeyspaceInfo(KeyspaceInfo),
-}
-
-impl MultiSlotTask {
-    /// The task for a command with keys. If it is split per slot, its reply is limited to
-    /// `bytes_max`.
-    pub(crate) fn from_keys(queued: &Queued, bytes_max: usize) -> Option<Self> {
-        let Queued { command, database, .. } = *queued;
-        with_args(queued, |args| {
-            Some(if let Place::Split(_, merge) = command.place {
-                let lender = Lender::default();
-                Self::Split(Split::new(command, merge, database, args, &lender, bytes_max))
-            } else {
-                Self::CrossSlot(CrossSlot::new(
-                    command,
-                    CrossSlotStrategy::of(command)?,
-                    database,
-                    args,
-                ))
-            })
-        })
-    }
-
-    fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        match self {
-            Self::Split(split) => split.poll(),
-            Self::CrossSlot(cross_slot) => cross_slot.poll(),
-            Self::Sweep(sweep) => sweep.poll(),
-            Self::KeyspaceInfo(info) => info.poll(),
-        }
-    }
-
-    fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        match self {
-            Self::Split(split) => split.on_answer(part, answer),
-            Self::CrossSlot(cross_slot) => cross_slot.on_answer(part, answer),
-            Self::Sweep(sweep) => sweep.on_answer(part, answer),
-            Self::KeyspaceInfo(info) => info.on_answer(part, answer),
-        }
-    }
-
-    /// Takes the reply, if the command is done.
-    fn take_reply(&mut self, resp3: bool) -> Option<Vec<u8>> {
-        match self {
-            Self::Split(split) => split.is_done().then(|| split.take_reply(resp3)),
-            Self::CrossSlot(cross_slot) => cross_slot.take_reply(),
-            Self::KeyspaceInfo(info) => info.is_done().then(|| {
-                let mut bytes = Vec::new();
-                info.write(&mut Reply::new(&mut bytes, resp3));
-                bytes
-            }),
-            Self::Sweep(sweep) => sweep.is_done().then(|| {
-                let mut bytes = Vec::new();
-                sweep.write(&mut Reply::new(&mut bytes, resp3));
-                bytes
-            }),
-        }
-    }
+    MultiSlot(usize, Box<Task>),
 }
 
 /// A running transaction.
@@ -136,7 +69,7 @@ impl Exec {
         watched: Vec<Watched>,
         local: Vec<LocalReply>,
         resp3: bool,
-        mut multi_slot_task: impl FnMut(&Queued) -> Option<MultiSlotTask>,
+        mut multi_slot_task: impl FnMut(&Queued) -> Option<Task>,
     ) -> Self {
         let mut replies = vec![Vec::new(); queue.len()];
         let (mut steps, mut info_steps) = (VecDeque::new(), Vec::new());
@@ -151,7 +84,7 @@ impl Exec {
             if let Some(slot) = queued.slot {
                 per_slot.entry(slot).or_default().push(position);
             } else if let Some(task) = multi_slot_task(queued) {
-                if matches!(task, MultiSlotTask::KeyspaceInfo(_)) {
+                if matches!(task, Task::KeyspaceInfo(_)) {
                     info_steps.push(Step::MultiSlot(position, Box::new(task)));
                     continue;
                 }
@@ -227,7 +160,7 @@ impl Exec {
 
     fn running_split(&mut self) -> Option<&mut Split> {
         let Some(Step::MultiSlot(_, task)) = &mut self.running else { return None };
-        if let MultiSlotTask::Split(split) = &mut **task { Some(split) } else { None }
+        if let Task::Split(split) = &mut **task { Some(split) } else { None }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -239,9 +172,11 @@ impl Exec {
         loop {
             if let Some(Step::MultiSlot(position, task)) = &mut self.running {
                 let requests = task.poll();
-                let Some(reply) = task.take_reply(self.resp3) else { return requests };
+                if !task.is_done() {
+                    return requests;
+                }
                 self.may_have_written |= self.queue[*position].command.is_write();
-                self.replies[*position] = reply;
+                self.replies[*position] = task.take_reply(self.resp3);
                 self.running = None;
             }
             if self.running.is_some() || self.is_done() {
@@ -249,8 +184,8 @@ impl Exec {
             }
             let Some(step) = self.steps.pop_front() else { return Vec::new() };
             let requests = match &step {
-                Step::Check => self.version_requests(),
-                Step::PerSlot(per_slot) => self.per_slot(per_slot),
+                Step::Check => version_requests(&self.watched),
+                Step::PerSlot(per_slot) => self.transaction_requests(per_slot),
                 Step::MultiSlot(..) => Vec::new(),
             };
             let is_multi_slot = matches!(step, Step::MultiSlot(..));
@@ -262,11 +197,10 @@ impl Exec {
         }
     }
 
-    fn version_requests(&self) -> Vec<SlotRequest<'static>> {
-        version_requests(&self.watched)
-    }
-
-    fn per_slot(&self, per_slot: &BTreeMap<Slot, Vec<usize>>) -> Vec<SlotRequest<'static>> {
+    fn transaction_requests(
+        &self,
+        per_slot: &BTreeMap<Slot, Vec<usize>>,
+    ) -> Vec<SlotRequest<'static>> {
         (0..)
             .zip(per_slot)
             .map(|(part, (slot, positions))| self.transaction_request(part, *slot, positions))
@@ -362,6 +296,20 @@ impl Exec {
         reply.array(self.replies.len());
         self.replies.iter().for_each(|one| reply.raw(one));
     }
+}
+
+/// The task for a queued command with keys in several slots. If it is split per slot, its reply is
+/// limited to `bytes_max`.
+pub(crate) fn multi_key_task(queued: &Queued, bytes_max: usize) -> Option<Task> {
+    let Queued { command, database, .. } = *queued;
+    with_args(queued, |args| {
+        Some(if let Place::Split(_, merge) = command.place {
+            Task::Split(Split::new(command, merge, database, args, &Lender::default(), bytes_max))
+        } else {
+            let strategy = CrossSlotStrategy::of(command)?;
+            Task::CrossSlot(CrossSlot::new(command, strategy, database, args))
+        })
+    })
 }
 
 /// The slot of all commands and watched keys, if they share one.
