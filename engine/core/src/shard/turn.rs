@@ -249,7 +249,7 @@ impl Shard {
             self.clients.consume(&mut self.env.context, connection_id, last);
         }
         if let Some(opened) = lent {
-            self.clients.take_back(&mut self.env, connection_id, opened);
+            self.clients.restore_inbox(&mut self.env, connection_id, opened);
         }
     }
 

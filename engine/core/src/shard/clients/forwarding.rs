@@ -87,8 +87,8 @@ impl Forwarder {
         let SlotRequest { slot, write, .. } = request;
         let to = slots.destination(&env.context, slot, request.body.len());
         // A write waits for replicas on other nodes, if the target placement has any.
-        let alone = || env.context.target.placement.owners(Slot::default()).len() <= 1;
-        let is_quick = matches!(to, Destination::Sibling(_)) && (!write || alone());
+        let is_unreplicated = || env.context.target.placement.owners(Slot::default()).len() <= 1;
+        let is_quick = matches!(to, Destination::Sibling(_)) && (!write || is_unreplicated());
         let fence = self.requests.rounds.of(slot);
         let sent_command =
             SentCommand { slot, to, fence, bytes: request.body.len(), is_quick, write };

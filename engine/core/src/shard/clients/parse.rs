@@ -111,7 +111,7 @@ impl Clients {
     }
 
     /// Lends the inbox of a connection with long commands to the code that executes them. Returns
-    /// the token for [`Self::take_back`].
+    /// the token for [`Self::restore_inbox`].
     #[cold]
     pub(crate) fn lend_inbox(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) -> usize {
         let memory =
@@ -120,7 +120,7 @@ impl Clients {
     }
 
     #[cold]
-    pub(crate) fn take_back(
+    pub(crate) fn restore_inbox(
         &mut self,
         env: &mut ShardEnv,
         connection_id: ConnectionId,

@@ -146,7 +146,7 @@ impl Link {
             self.last_progress = now;
         }
         if let Direction::In(link) = &mut self.direction {
-            link.offers.taken(bytes);
+            link.offers.on_sent(bytes);
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Offers {
     bytes: usize,
     /// Total bytes sent on the link, and the total at which more chunks are due: when everything
     /// queued up to the previous chunks is sent.
-    taken: u64,
+    sent_bytes: u64,
     due_at_bytes: u64,
 }
 
@@ -79,8 +79,8 @@ impl Offers {
     }
 
     /// Records that `bytes` more were sent on the link.
-    pub(crate) fn taken(&mut self, bytes: usize) {
-        self.taken += bytes as u64;
+    pub(crate) fn on_sent(&mut self, bytes: usize) {
+        self.sent_bytes += bytes as u64;
     }
 
     pub(super) fn copied_bytes(&self) -> usize {
@@ -90,14 +90,14 @@ impl Offers {
     /// Whether more chunks are due. A batch's size is only an estimate until it is encoded, and may
     /// be too high, so chunks are also due on a link that `is_drained`.
     pub(super) fn are_due(&self, is_drained: bool) -> bool {
-        !self.fetched.is_empty() && (is_drained || self.taken >= self.due_at_bytes)
+        !self.fetched.is_empty() && (is_drained || self.sent_bytes >= self.due_at_bytes)
     }
 
     /// Adds chunks to `batch`, which is sent after `unsent` bytes.
     pub(super) fn send_chunks(&mut self, batch: &mut Batch, unsent: usize) {
         // Send at least one chunk, however much other traffic is queued.
         while self.send_chunk(batch) && unsent + batch.bytes() < AHEAD_BYTES_MAX {}
-        self.due_at_bytes = self.taken + (unsent + batch.bytes()) as u64;
+        self.due_at_bytes = self.sent_bytes + (unsent + batch.bytes()) as u64;
     }
 
     /// Adds the next chunk of the next reply to `batch`. Returns false if there is none.
@@ -154,7 +154,7 @@ mod tests {
             shard.env.peers.on_fetch(connection_id, Fetch { id, wanted });
         }
         shard.turn();
-        assert!(shard.output(connection_id).len() < 2 * AHEAD_BYTES_MAX, "little at a time");
+        assert!(shard.output(connection_id).len() < 2 * AHEAD_BYTES_MAX, "few chunks are queued");
         let messages = link_responses(&mut shard, connection_id);
         assert!(messages[1000..] == [7, 9, 5].map(|id| LinkResponse::Reply(id, whole.clone())));
     }
@@ -175,7 +175,7 @@ mod tests {
         assert_eq!((link.offers.offered.len(), link.offers.bytes), (0, 0));
         let before = link.batch.bytes();
         link.reply(LINK_BYTES_MAX, 18, &long[..1000]);
-        assert!(link.batch.bytes() < before + 1000, "nor is one that does not fit");
+        assert!(link.batch.bytes() < before + 1000, "a reply over the limit is an error");
     }
 
     /// The clients of a peer request more than they will ever read.

@@ -1,4 +1,4 @@
-//! Whether TCP gets through to each peer. Heartbeats are datagrams and cannot tell.
+//! Whether TCP gets through to each peer. Heartbeats are datagrams and do not show it.
 //!
 //! A link counts as down only while connection attempts fail. The kernel of an overloaded peer
 //! still accepts connections, so a peer that is slow to answer the hello is never down. A link that

@@ -352,27 +352,27 @@ mod tests {
             let command = command::resolve(&args).unwrap();
             let (first, lender) = (Database::FIRST, Lender::default());
             let mut split = Split::new(command, Merge::Values, first, &args, &lender, usize::MAX);
-            let (mut asks, mut random, mut is_due) = (split.poll(), seed, false);
+            let (mut requests, mut random, mut is_due) = (split.poll(), seed, false);
             while !split.is_done() {
                 is_due |= split.needs_next_turn();
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                if is_due && (random >> 60 < 8 || asks.is_empty()) {
+                if is_due && (random >> 60 < 8 || requests.is_empty()) {
                     is_due = false;
                     split.begin_turn();
                 } else {
-                    prop_assert!(!asks.is_empty(), "nobody is asked, and nothing goes on");
-                    let ask = asks.swap_remove((random >> 33) as usize % asks.len());
-                    split.on_answer(ask.part, &echo(&ask.body));
+                    prop_assert!(!requests.is_empty(), "the task is stuck without a request");
+                    let request = requests.swap_remove((random >> 33) as usize % requests.len());
+                    split.on_answer(request.part, &echo(&request.body));
                 }
-                asks.extend(split.poll());
+                requests.extend(split.poll());
             }
-            let (told, mut wanted) = (split.take_reply(false), Vec::new());
+            let (actual, mut wanted) = (split.take_reply(false), Vec::new());
             let mut reply = Reply::new(&mut wanted, false);
             reply.array(count);
             for name in &names {
                 reply.bulk(name.as_bytes());
             }
-            prop_assert!(told == wanted, "{} bytes in place of {}", told.len(), wanted.len());
+            prop_assert!(actual == wanted, "{} bytes in place of {}", actual.len(), wanted.len());
         }
     }
 
@@ -417,7 +417,7 @@ mod tests {
                 let is_done = !shard.output(clients[0]).is_empty();
                 assert!(
                     is_done || shard.deadline() <= shard.env.context.now.moment,
-                    "it goes on at once"
+                    "the next turn is due at once"
                 );
                 turns += 1;
             }

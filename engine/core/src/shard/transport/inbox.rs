@@ -207,7 +207,7 @@ mod tests {
             assert!(reallocations <= 6, "{reallocations} of {bytes}");
             assert!(inbox.read_limit() <= OPTIONS_BYTES, "{} are free", inbox.read_limit());
             inbox.extend(&vec![0; inbox.read_limit()]);
-            assert_eq!(inbox.read_limit(), 0, "it is there, whoever waits for what");
+            assert_eq!(inbox.read_limit(), 0, "the command is complete");
             assert!(inbox.lend().is_some());
             inbox.take_back();
             inbox.consume(whole);

@@ -195,7 +195,7 @@ fn only_a_proof_is_accepted_after_a_challenge() {
     assert!(warnings([&mut a, &mut b]).iter().any(|text| text.contains("unexpected handshake")));
 }
 
-/// A node of one version and one of the next open links; two versions apart they say so.
+/// A node of one version and one of the next open links; two versions apart they log a warning.
 #[test]
 fn versions_overlap_or_the_link_is_refused() {
     for (opener, host, opens) in
