@@ -189,11 +189,8 @@ impl Clients {
         if !env.context.members.all_support_databases()
             && databases::needs_databases_feature(command, &call.args)
         {
-            return deny(
-                &mut self.connections,
-                connection_id,
-                &ClusterError::OldMember.to_string(),
-            );
+            let error = ClusterError::OldMember.to_string();
+            return deny(&mut self.connections, connection_id, &error);
         }
         let slot =
             call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
@@ -221,12 +218,13 @@ impl Clients {
     ) -> DispatchResult {
         let (Invocation { connection_id, command, ref args, slot, body }, context) =
             (*call, &env.context);
+        let Self { connections, forwarder, .. } = self;
         let is_sent = !matches!(command.place, Place::Session(_));
         if is_sent
             && let Some(text) =
                 command_routing_error(slots, context, listener_kind, slot, command, args)
         {
-            return deny(&mut self.connections, connection_id, &text);
+            return deny(connections, connection_id, &text);
         }
         let taken = match (command.place, slot) {
             (Place::Session(which), _) => return DispatchResult::ForServer(which),
@@ -234,58 +232,38 @@ impl Clients {
             (Place::Container(_), _) => return DispatchResult::ForServer(SessionCommand::Command),
             // Fetch the keys in pages: the slot may be large.
             (Place::Sweep(Sweep::Keys), Some(slot)) => {
-                let all = SlotQuery::new(
-                    slot,
-                    database,
-                    SlotQueryKind::Keys(usize::MAX),
-                    args.get(1),
-                    true,
-                );
-                begin_task(&mut self.connections, &mut env.context, connection_id, || {
-                    Task::SlotQuery(all)
-                })
+                let all_keys = SlotQueryKind::Keys(usize::MAX);
+                let query = SlotQuery::new(slot, database, all_keys, args.get(1), true);
+                begin_task(connections, &mut env.context, connection_id, || Task::SlotQuery(query))
             }
             (Place::Sweep(sweep), None) => match sweep_kind(context, sweep, args) {
                 Ok(kind) => {
-                    let sweep = task::Sweep::new(
-                        kind,
-                        database,
-                        swept_slots(slots, context, listener_kind),
-                    );
-                    begin_task(&mut self.connections, &mut env.context, connection_id, || {
-                        Task::Sweep(sweep)
-                    })
+                    let swept = swept_slots(slots, context, listener_kind);
+                    let sweep = task::Sweep::new(kind, database, swept);
+                    begin_task(connections, &mut env.context, connection_id, || Task::Sweep(sweep))
                 }
-                Err(text) => return deny(&mut self.connections, connection_id, text),
+                Err(text) => return deny(connections, connection_id, text),
             },
             (_, Some(slot)) => {
                 let (kind, write) = (RequestKind::Command, command.is_write());
                 let request =
                     SlotRequest { part: 0, slot, database, kind, write, body: Cow::Borrowed(body) };
-                self.forwarder.forward_in_order(
-                    &mut self.connections,
-                    slots,
-                    env,
-                    connection_id,
-                    request,
-                )
+                forwarder.forward_in_order(connections, slots, env, connection_id, request)
             }
             (Place::Split(_, merge), None) => {
                 if let Some(text) = slots.early_refusal(context, command, None, args) {
-                    return deny(&mut self.connections, connection_id, text);
+                    return deny(connections, connection_id, text);
                 }
-                let bytes_max = self.connections.budget.bytes_max();
+                let bytes_max = connections.budget.bytes_max();
                 let split = || Split::new(command, merge, database, args, &env.lender, bytes_max);
-                begin_task(&mut self.connections, &mut env.context, connection_id, || {
-                    Task::Split(split())
-                })
+                begin_task(connections, &mut env.context, connection_id, || Task::Split(split()))
             }
             (_, None) => {
                 let Some(how) = CrossSlotStrategy::of(command) else {
-                    return deny(&mut self.connections, connection_id, SEVERAL_SLOTS);
+                    return deny(connections, connection_id, SEVERAL_SLOTS);
                 };
                 let cross_slot = || Task::CrossSlot(CrossSlot::new(command, how, database, args));
-                begin_task(&mut self.connections, &mut env.context, connection_id, cross_slot)
+                begin_task(connections, &mut env.context, connection_id, cross_slot)
             }
         };
         DispatchResult::of(taken)

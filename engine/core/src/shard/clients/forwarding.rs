@@ -102,20 +102,11 @@ impl Forwarder {
             session.replies.reroutings_seen = reroutings;
         }
         let resp3 = session.resp3;
-        let reply_seq = connections.reserve_reply(
-            &mut env.context,
-            connection_id,
-            ReplyState::Waiting,
-            Some(sent_command),
-        );
-        self.forward(
-            connections,
-            slots,
-            env,
-            request,
-            resp3,
-            ReplyTo { connection_id, reply_seq, part: 0 },
-        );
+        let (context, state) = (&mut env.context, ReplyState::Waiting);
+        let reply_seq =
+            connections.reserve_reply(context, connection_id, state, Some(sent_command));
+        let reply_to = ReplyTo { connection_id, reply_seq, part: 0 };
+        self.forward(connections, slots, env, request, resp3, reply_to);
         true
     }
 

@@ -57,12 +57,8 @@ impl TaskRunner {
     ) -> Option<Vec<usize>> {
         connections.session(connection_id)?.pause_until_answered().then(|| {
             let task = Task::Broadcast(Broadcast::new(context.shards.into(), format));
-            let reply_seq = connections.reserve_reply(
-                context,
-                connection_id,
-                ReplyState::Task(Box::new(task)),
-                None,
-            );
+            let state = ReplyState::Task(Box::new(task));
+            let reply_seq = connections.reserve_reply(context, connection_id, state, None);
             let to = ReplyTo { connection_id, reply_seq, part: 0 };
             (0..context.shards).map(|_| self.shard_requests.insert(to)).collect()
         })

@@ -11,6 +11,7 @@ use crate::shard::transport::ConnectionId;
 /// answer, or `None` for a new turn.
 pub(super) type TaskEvent = (ConnectionId, u64, Option<(u32, Vec<u8>)>);
 
+/// The input of the [`TaskRunner`](super::TaskRunner), which delivery fills.
 #[derive(Debug, Default)]
 pub(crate) struct TaskQueue {
     pub(super) events: VecDeque<TaskEvent>,
