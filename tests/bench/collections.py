@@ -14,6 +14,7 @@ import time
 from functools import partial
 from statistics import median
 
+from tests.bench import samples
 from tests.bench.subjects import one_shard
 from tests.harness.nodes import redis_server
 from tests.harness.project import PICCOLO
@@ -90,28 +91,31 @@ def milliseconds(server, command):
     return spent * 1000
 
 
-def row(servers, what, rounds, measure):
+def row(servers, workload, unit, rounds, measure):
     figures = [[measure(server) for server in servers] for _ in range(rounds)]
+    for ours, theirs in figures:
+        samples.record(workload, "piccolo", **{unit: ours})
+        samples.record(workload, "redis", **{unit: theirs})
     ours, theirs = map(median, zip(*figures, strict=True))
     ratio = median(one / other for one, other in figures)
-    print(f"| {what} | {ours:.2f} | {theirs:.2f} | {ratio:.2f} |", flush=True)
+    print(f"| {workload} | {unit} | {ours:.2f} | {theirs:.2f} | {ratio:.2f} |", flush=True)
 
 
 def report(servers, kind, size, args):
     of, commands = f"{kind} of {size:,}", filling(kind, size, args.elements)
     measure = partial(fill, commands=commands, elements=args.elements)
-    row(servers, f"{of} | resident bytes an element", 1, measure)
+    row(servers, of, "resident_bytes", 1, measure)
     if size > SMALL:
         for command in (f"RENAME {KEY}copy {KEY}renamed", f"DEL {KEY}copy"):
             measure = partial(milliseconds, command=command)
-            row(servers, f"{of} | {command.split()[0]}, ms", min(args.rounds, 3), measure)
+            row(servers, f"{of}: {command.split()[0]}", "ms", min(args.rounds, 3), measure)
     elif kind != "hash":
         return
     for name, (command, spread) in LOADS[kind].items():
-        for pipeline, share in CALLS.items():
+        for pipeline in args.pipelines:
             load = f"-P {pipeline} -r {size * spread} {command}"
-            measure = partial(microseconds, calls=int(args.elements * share), load=load)
-            row(servers, f"{of} | {name}, pipeline {pipeline}, CPU us", args.rounds, measure)
+            measure = partial(microseconds, calls=int(args.elements * CALLS[pipeline]), load=load)
+            row(servers, f"{of}: {name}, pipeline {pipeline}", "cpu_us", args.rounds, measure)
 
 
 def main():
@@ -120,8 +124,9 @@ def main():
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--elements", type=int, default=1_000_000)
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
+    parser.add_argument("--pipelines", nargs="+", type=int, choices=CALLS, default=CALLS)
     args = parser.parse_args()
-    print("| collection | what | piccolo | redis-server | ratio |\n|---|---|---:|---:|---:|")
+    print("| workload | unit | piccolo | redis-server | ratio |\n|---|---|---:|---:|---:|")
     for kind in args.kinds:
         for size in (SMALL, args.elements):
             with both(args.piccolo) as servers:

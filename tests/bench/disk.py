@@ -22,6 +22,8 @@ import subprocess
 import tempfile
 import time
 
+from tests.bench import samples
+from tests.bench.subjects import load_keys
 from tests.harness import goals
 from tests.harness.nodes import cluster, redis_server
 from tests.harness.project import LOADGEN, PICCOLO
@@ -29,9 +31,9 @@ from tests.harness.resp import Refused
 from tests.harness.usage import cpu_s, resident_peak
 from tests.harness.waiting import until
 
-# By pipeline depth: requests per round, and the maximum CPU ratio to a node without a disk and to
-# redis-server.
-COST_GOALS = {1: (200_000, 1.05, 0.85), 16: (2_000_000, 1.6, 0.50)}
+# By pipeline depth: the share of --calls in one measurement, and the maximum CPU ratio to a node
+# without a disk and to redis-server.
+COST_GOALS = {1: (0.1, 1.05, 0.85), 16: (1, 1.6, 0.50)}
 STILL_SECONDS = 3
 
 
@@ -65,10 +67,10 @@ def quietly(command):
     return subprocess.run(command, check=True, capture_output=True).stdout
 
 
-def micros_of_set(server, pipeline, requests, whole_rewrites=True):
+def micros_of_set(args, server, pipeline, requests, whole_rewrites=True):
     command = ["redis-benchmark", "-p", server.port, "-t", "set", "-n", requests, "-q"]
     before = cpu_s([server])
-    quietly(map(str, [*command, "-r", 1_000_000, "-d", 100, "-P", pipeline]))
+    quietly(map(str, [*command, "-r", args.set_keys, "-d", 100, "-P", pipeline]))
     if whole_rewrites:
         await_rewritten(server)
     return (cpu_s([server]) - before) * 1e6 / requests
@@ -86,12 +88,16 @@ def cost(args, stack, folder):
     redis = redis_with_aof(stack)
     servers = [node(args, stack, 1, folder), node(args, stack, 1), redis]
     for server in servers:
-        micros_of_set(server, 64, 3_000_000)
-    for pipeline, (requests, *allowed) in COST_GOALS.items():
+        load_keys(server, args.set_keys)
+        await_rewritten(server)
+    for pipeline, (share, *allowed) in COST_GOALS.items():
         rounds = [
-            [micros_of_set(server, pipeline, requests) for server in servers]
+            [micros_of_set(args, server, pipeline, int(args.calls * share)) for server in servers]
             for _ in range(args.rounds)
         ]
+        for one in rounds:
+            for name, micros in zip(("piccolo", "no disk", "redis"), one, strict=True):
+                samples.record(f"SET, pipeline {pipeline}", name, cpu_us=micros)
         medians = ", ".join(f"{statistics.median(one):.2f}" for one in zip(*rounds, strict=True))
         print(f"pipeline {pipeline}, us with a disk, without, of redis-server: {medians}")
         for place, other in enumerate(["no disk", "redis-server"]):
@@ -102,13 +108,13 @@ def cost(args, stack, folder):
 def images(args, stack, folder):
     ours, plain = node(args, stack, 1, folder), node(args, stack, 1)
     for server in (ours, plain):
-        micros_of_set(server, 64, 3_000_000)
+        load_keys(server, args.set_keys)
     ratios = {False: [], True: []}
     while min(map(len, ratios.values())) < args.rounds:
         before = is_rewriting(ours)
-        micros = micros_of_set(ours, 16, 150_000, whole_rewrites=False)
+        micros = micros_of_set(args, ours, 16, 150_000, whole_rewrites=False)
         if before == is_rewriting(ours):
-            ratios[before].append(micros / micros_of_set(plain, 16, 150_000))
+            ratios[before].append(micros / micros_of_set(args, plain, 16, 150_000))
     goals.at_most("pipeline 16 over no disk, no rewrite", statistics.median(ratios[False]), 1.3)
     goals.at_most("pipeline 16 over no disk, amid one", statistics.median(ratios[True]), 1.6)
 
@@ -187,6 +193,8 @@ def main():
     parser.add_argument("--loadgen", default=LOADGEN)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--keys", type=int, default=10_000_000, help="that are read back")
+    parser.add_argument("--set-keys", type=int, default=1_000_000, help="of cost and images")
+    parser.add_argument("--calls", type=int, default=2_000_000, help="per round at pipeline 16")
     args = parser.parse_args()
     for what in args.what or ("cost", "images", "load"):
         with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:

@@ -13,16 +13,27 @@ time, which affects clients too.
 import argparse
 import contextlib
 import json
-import os
 import subprocess
 import time
 
-from tests.bench.subjects import ONE_SHARD
+from tests.bench import samples
+from tests.bench.subjects import ONE_SHARD, load_keys
 from tests.harness.nodes import cluster, joining
 from tests.harness.project import LOADGEN, PICCOLO
-from tests.harness.usage import cpu_s
+from tests.harness.usage import cpu_s, stolen_s
 
 SLOTS = 16384
+# The heading and the decimals of each figure.
+COLUMNS = {
+    "seconds": ("s until in place", 1),
+    "migrating_seconds": ("of which migrating", 1),
+    "cpu_us": ("us/key migrated", 1),
+    "over_minimum": ("migrated/minimum", 2),
+    "errors": ("errors", 0),
+    "p99_9_ms": ("p99.9 ms", 1),
+    "max_ms": ("longest ms", 0),
+    "stolen_ms": ("stolen ms", 0),
+}
 
 
 def moving(nodes):
@@ -42,15 +53,9 @@ def sent(nodes):
     return sum(n for name, n in series if name.startswith("piccolo_migration_snapshots_total"))
 
 
-def stolen_ms():
-    """CPU steal time since boot, in milliseconds."""
-    with open("/proc/stat") as stat:
-        return int(stat.readline().split()[8]) * 1000 // os.sysconf("SC_CLK_TCK")
-
-
 def load(options, node, seconds):
     """Starts loadgen against this node, at a fixed rate."""
-    words = [options.loadgen, "run", f"resp://127.0.0.1:{node.port}", "--keys", str(options.keys)]
+    words = [LOADGEN, "run", f"resp://127.0.0.1:{node.port}", "--keys", str(options.keys)]
     words += ["--rate", str(options.rate), "--duration", f"{seconds}s", "--format", "json"]
     words += ["-c", "20", "--ratio", "get=1,set=1"]
     return subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
@@ -61,12 +66,21 @@ def waits(clients):
     told = json.loads(clients.communicate()[0])
     latencies = [each["latency_us"] for each in told["by_operation"]]
     p999, longest = (max(each[of] for each in latencies) / 1000 for of in ("p99_9", "max"))
-    return told["errors"]["total"], p999, longest
+    return {"errors": told["errors"]["total"], "p99_9_ms": p999, "max_ms": longest}
+
+
+def row(name, **figures):
+    samples.record(name, "piccolo", **figures)
+    cells = (
+        f"{figures[key]:.{decimals}f}" if key in figures else ""
+        for key, (_, decimals) in COLUMNS.items()
+    )
+    print(f"| {name} | {' | '.join(cells)} |", flush=True)
 
 
 def change(options, name, nodes, begin, done, idle):
     """Makes one membership change under load, and prints its row."""
-    clients, stolen = load(options, nodes[0], options.seconds), stolen_ms()
+    clients, stolen = load(options, nodes[0], options.seconds), stolen_s()
     time.sleep(2)
     # The last CPU time seen for each process, since a node that leaves exits.
     spent = {node: cpu_s([node]) for node in nodes}
@@ -85,27 +99,19 @@ def change(options, name, nodes, begin, done, idle):
             if node.process.poll() is None:
                 spent[node] = cpu_s([node])
         time.sleep(0.1)
-    took = last - began
     cost = sum(spent.values()) - at_first - idle * (time.time() - began)
     moved = sent(nodes[:3]) - before
-    errors, p999, longest = waits(clients)
-    figures = " | "
+    figures = {"seconds": last - began, "migrating_seconds": last - first, **waits(clients)}
     if newcomer:
         # Only for a join: the counters of a node that leaves are lost with it.
-        fewest = SLOTS * options.replicas / 4
-        each = cost / (moved * options.keys / SLOTS) * 1e6
-        figures = f"{each:.1f} | {moved / fewest:.2f}"
-    print(
-        f"| {name} | {took:.1f} | {last - first:.1f} | {figures} | {errors} "
-        f"| {p999:.1f} | {longest:.0f} | {stolen_ms() - stolen} |",
-        flush=True,
-    )
+        figures["cpu_us"] = cost / (moved * options.keys / SLOTS) * 1e6
+        figures["over_minimum"] = moved / (SLOTS * options.replicas / 4)
+    row(name, **figures, stolen_ms=1000 * (stolen_s() - stolen))
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
-    parser.add_argument("--loadgen", default=LOADGEN)
     parser.add_argument("--replicas", type=int, default=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--rate", type=int, default=2000)
@@ -126,21 +132,14 @@ def main():
             process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
             stack.callback(process.kill)
 
-        words = [options.loadgen, "load", f"resp://127.0.0.1:{nodes[0].port}"]
-        words += ["--keys", str(options.keys)]
-        subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
-        print(
-            "| what | s until in place | of which moving | us/key moved | moved/fewest | errors "
-            "| p99.9 ms | longest ms | stolen ms |\n|---" + 8 * "|---:" + "|"
-        )
+        load_keys(nodes[0], options.keys)
+        print(f"| what | {' | '.join(heading for heading, _ in COLUMNS.values())} |")
+        print("|---|" + len(COLUMNS) * "---:|")
         clients, spent, began = load(options, nodes[0], 10), cpu_s(nodes), time.time()
-        stolen = stolen_ms()
-        errors, p999, longest = waits(clients)
+        stolen = stolen_s()
+        figures = waits(clients)
         idle = (cpu_s(nodes) - spent) / (time.time() - began)
-        print(
-            f"| nothing | | | | | {errors} | {p999:.1f} | {longest:.0f} | {stolen_ms() - stolen} |",
-            flush=True,
-        )
+        row("no change", **figures, stolen_ms=1000 * (stolen_s() - stolen))
         change(options, "a fourth node joins", nodes, join, lambda: nodes[3].is_ready(), idle)
         change(options, "it leaves", nodes, leave, has_left, idle)
 

@@ -10,6 +10,7 @@ that are spread over all nodes.
 import argparse
 import time
 
+from tests.bench import samples
 from tests.harness import goals
 from tests.harness.nodes import cluster
 from tests.harness.project import PICCOLO
@@ -75,7 +76,9 @@ def main():
                 goals.at_most("kB/s of datagrams", datagrams, DATAGRAM_KB_MAX[count])
             if count in CORE_PERCENT_MAX:
                 goals.at_most("% of a core", percent, CORE_PERCENT_MAX[count])
-            goals.at_most("seconds from a crash to writes", failover(nodes), FAILOVER_SECONDS_MAX)
+            seconds = failover(nodes)
+            samples.record(f"one of {count} idle nodes", "piccolo", seconds=seconds)
+            goals.at_most("seconds from a crash to writes", seconds, FAILOVER_SECONDS_MAX)
 
 
 if __name__ == "__main__":

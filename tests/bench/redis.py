@@ -1,4 +1,4 @@
-"""The headline figures: CPU per operation of piccolo, compared with redis-server.
+"""CPU per operation of one node, compared with redis-server and with a bare server.
 
 Runs peers.py (get and set at pipeline 1, 16 and 64; 100-byte values; 50 connections) with
 piccolo on one shard, redis-server, and if given the floor server, in rotation. For each workload
@@ -12,19 +12,19 @@ round disturbs both sides of that round's ratio.
 
 import argparse
 import contextlib
-import json
 import statistics
-import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-from tests.bench.subjects import one_shard
+from tests.bench.subjects import one_shard, run_peers
+from tests.harness import goals
 from tests.harness.nodes import Server, redis_server, running
 from tests.harness.ports import reserved_ports
-from tests.harness.project import PICCOLO, ROOT
+from tests.harness.project import PICCOLO
 
 WORKLOADS = "get/1,set/1,get/16,set/16,get/64,set/64"
+# By pipeline depth: the maximum CPU ratio to redis-server.
+GOALS = {1: 0.80, 16: 0.30, 64: 0.20}
 
 
 def start_servers(args, stack, folder):
@@ -41,24 +41,14 @@ def start_servers(args, stack, folder):
     return servers
 
 
-def measure(args, servers, raw):
-    """Runs peers.py, which appends one JSON object per run to the file `raw`."""
-    command = [sys.executable, "-m", "tests.bench.peers", "--workloads", WORKLOADS, "--json", raw]
-    command += ["--rounds", str(args.rounds), "--secs", str(args.secs), "--keys", str(args.keys)]
-    for name, server in servers.items():
-        command += ["--attach", f"{name}@{server.port}={server.process.pid}"]
-    subprocess.run(command, check=True, cwd=ROOT, stdout=sys.stderr)
-    with open(raw) as lines:
-        return [json.loads(line) for line in lines]
-
-
-def table(runs, other):
-    """One row per workload: medians by server, and the median of the ratios by round."""
+def report(runs, other):
+    """Prints one row per workload: medians by server, and the median of the ratios by round."""
     cost = {(r["op"], r["pipe"], r["round"], r["server"]): r["srv_us"] for r in runs}
     names = sorted({r["server"] for r in runs}, key=["piccolo", other, "floor"].index)
     heads = ["workload", *(f"{name} us/op" for name in names), f"piccolo/{other}"]
     rows = ["| " + " | ".join(heads) + " |"]
     rows.append("|---|" + "---:|" * (len(names) + 1))
+    results = []
     for workload in WORKLOADS.split(","):
         op, pipe = workload.split("/")
         rounds = sorted({key[2] for key in cost if key[:2] == (op, int(pipe))})
@@ -67,7 +57,11 @@ def table(runs, other):
         medians = [f"{statistics.median(by_name[name]):.2f}" for name in names]
         cells = [f"{op}, pipeline {pipe}", *medians, f"{statistics.median(ratios):.2f}"]
         rows.append("| " + " | ".join(cells) + " |")
-    return "\n".join(rows)
+        results.append((cells[0], statistics.median(ratios), GOALS[int(pipe)]))
+    print(*rows, sep="\n")
+    if other == "redis":
+        for result in results:
+            goals.at_most(*result)
 
 
 def main():
@@ -81,11 +75,12 @@ def main():
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         servers = start_servers(args, stack, Path(folder))
-        runs = measure(args, servers, Path(folder, "runs.json"))
+        flags = [f"--rounds={args.rounds}", f"--secs={args.secs}", f"--keys={args.keys}"]
+        runs = run_peers(servers, f"--workloads={WORKLOADS}", *flags)
     wrong = [r for r in runs if r["errs"]]
     if wrong:
         raise SystemExit(f"error replies in {len(wrong)} runs, the first: {wrong[0]}")
-    print(table(runs, "released" if args.released else "redis"))
+    report(runs, "released" if args.released else "redis")
 
 
 if __name__ == "__main__":

@@ -21,11 +21,12 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from tests.bench import samples
 from tests.bench.subjects import one_shard
 from tests.harness.nodes import Server, redis_server, running
 from tests.harness.packages import require_programs
 from tests.harness.ports import reserved_ports
-from tests.harness.project import CERIALIZER, PICCOLO
+from tests.harness.project import CERIALIZER, PICCOLO, REDIS_SERVER
 from tests.harness.usage import cpu_s
 
 KEYS = 10_000
@@ -113,6 +114,14 @@ def run(servers, port, script, secs):
     return spent / requests * 1e6, rate
 
 
+def record(figures):
+    workloads = {"get": "GET", "put": "PUT", "batch": f"batch of {BATCH_ITEMS} GETs"}
+    servers = {"ours": "piccolo", "theirs": "redis"}
+    for (op, side), rounds in figures.items():
+        for cost, rate in rounds:
+            samples.record(workloads[op], servers[side], cpu_us=cost, per_second=rate)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
@@ -121,7 +130,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--secs", type=int, default=4, help="seconds of one measurement")
     args = parser.parse_args()
-    require_programs(args.webdis, "wrk", "redis-server")
+    require_programs(args.webdis, "wrk", REDIS_SERVER)
     figures = {}
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         both = sides(args, stack, folder)
@@ -136,6 +145,7 @@ def main():
                     figures.setdefault((op, side), []).append(found)
             found = run(*both["ours"], files["ours", "batch"], args.secs)
             figures.setdefault(("batch", "ours"), []).append(found)
+    record(figures)
     print("| request | cerializer + node us | webdis + redis us | ratio | requests/s of each |")
     print("|---|---:|---:|---:|---:|")
     for op in ("get", "put"):

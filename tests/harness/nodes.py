@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from tests.harness.ports import reserved_ports
+from tests.harness.project import REDIS_SERVER
 from tests.harness.resp import Client, Refused
 from tests.harness.waiting import PATIENCE, until
 
@@ -201,7 +202,7 @@ def running(server: AnyServer) -> Iterator[AnyServer]:
 def redis_server(*flags: str) -> Iterator[Redis]:
     """A redis-server with as many databases as a node. Without flags it persists nothing."""
     with reserved_ports(1) as [port], tempfile.TemporaryDirectory() as folder:
-        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
+        command = [REDIS_SERVER, "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
         command += ["--databases", "32", "--save", "", *flags]
         with running(Redis("redis-server", command, port, Path(folder))) as redis:
             yield redis

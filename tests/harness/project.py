@@ -16,6 +16,8 @@ PICCOLO = _path("PICCOLO_BIN", "release/piccolo")
 CERIALIZER = _path("PICCOLO_CERIALIZER", "release/cerializer")
 LOADGEN = _path("PICCOLO_LOADGEN", "release/loadgen")
 FLOOR = _path("PICCOLO_FLOOR", "release/examples/floor")
+# Any program with the flags of redis-server, such as valkey-server.
+REDIS_SERVER = os.environ.get("PICCOLO_REDIS_SERVER") or "redis-server"
 NODE_MODULES = _path("PICCOLO_NODE_MODULES", "node/node_modules")
 
 _PACKAGE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]

@@ -41,3 +41,8 @@ def resident_peak(server: Server) -> int:
     """The most resident bytes since the process started."""
     status = Path(f"/proc/{server.process.pid}/status").read_text()
     return int(status.split("VmHWM:")[1].split()[0]) << 10
+
+
+def stolen_s() -> float:
+    """CPU steal time of the whole machine since boot."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
