@@ -1,0 +1,123 @@
+"""Every benchmark with its command, and the programs that it needs."""
+
+import dataclasses
+import os
+import subprocess
+import sys
+
+from tests.harness.project import FLOOR, REDIS_SERVER, ROOT
+
+# The variable that names each program, and how cargo builds it otherwise.
+NODE, LOADGEN, CERIALIZER = "PICCOLO_BIN", "PICCOLO_LOADGEN", "PICCOLO_CERIALIZER"
+FLOOR_SERVER = "PICCOLO_FLOOR"
+WORKSPACE = ("-p", "piccolo-engine", "-p", "piccolo-loadgen", "-p", "piccolo-cerializer", "--bins")
+BUILDS: dict[str, tuple[str, ...]] = dict.fromkeys((NODE, LOADGEN, CERIALIZER), WORKSPACE)
+BUILDS[FLOOR_SERVER] = ("-p", "piccolo-bench", "--example", "floor")
+REDIS = (REDIS_SERVER, "redis-benchmark")
+
+
+@dataclasses.dataclass(frozen=True)
+class Benchmark:
+    about: str
+    command: tuple[str, ...]
+    # Keys of BUILDS, and programs on the PATH.
+    needs: tuple[str, ...] = ()
+
+
+def python(module: str, *flags: str) -> tuple[str, ...]:
+    return (sys.executable, "-u", "-m", f"tests.{module}", *flags)
+
+
+def cargo(verb: str, *flags: str) -> tuple[str, ...]:
+    return ("cargo", verb, "--locked", "-p", "piccolo-bench", *flags, "--")
+
+
+BENCHMARKS = {
+    "redis": Benchmark(
+        "CPU of GET and SET beside redis-server and a bare server",
+        python("bench.redis", f"--floor={FLOOR}"),
+        (NODE, FLOOR_SERVER, *REDIS),
+    ),
+    "forwarded": Benchmark("CPU of a forwarded GET", python("bench.forwarded"), (NODE, *REDIS)),
+    "cluster": Benchmark(
+        "CPU and latency with three replicas", python("bench.cluster"), (NODE, LOADGEN, *REDIS)
+    ),
+    "latency": Benchmark(
+        "latency percentiles at a fixed rate",
+        python("bench.latency"),
+        (NODE, LOADGEN, REDIS_SERVER),
+    ),
+    "memory": Benchmark("memory per key", python("bench.memory"), (NODE, REDIS_SERVER)),
+    "scripts": Benchmark("CPU of EVALSHA", python("bench.scripts"), (NODE, LOADGEN, *REDIS)),
+    "script-writes": Benchmark(
+        "CPU of a SET in a script", python("bench.script_writes"), (NODE, REDIS_SERVER)
+    ),
+    "small-changes": Benchmark(
+        "cost of APPEND and RENAME on large values", python("bench.small_changes"), (NODE,)
+    ),
+    "collections": Benchmark(
+        "CPU and memory of collections", python("bench.collections"), (NODE, *REDIS)
+    ),
+    "sizes": Benchmark("CPU of a replicated SET of 1 and 10 MiB", python("bench.sizes"), (NODE,)),
+    "large": Benchmark("memory and latency with values of 64 MiB", python("bench.large"), (NODE,)),
+    "many": Benchmark("latency beside an MGET of a million keys", python("bench.many"), (NODE,)),
+    "idle": Benchmark("memory of an idle connection", python("bench.idle"), (NODE,)),
+    "crowds": Benchmark(
+        "latency beside idle and greedy clients", python("load.crowds"), (NODE, "prlimit")
+    ),
+    "evict": Benchmark(
+        "hit rate, CPU, memory and latency of eviction",
+        python("bench.evict"),
+        (NODE, LOADGEN, *REDIS),
+    ),
+    "disk": Benchmark(
+        "cost of a data directory, and load time", python("bench.disk"), (NODE, LOADGEN, *REDIS)
+    ),
+    "disk-stuck": Benchmark(
+        "latency of GET while the disk is frozen; needs root",
+        python("bench.disk", "stuck"),
+        (NODE, LOADGEN, "mkfs.ext4", "fsfreeze"),
+    ),
+    "moves": Benchmark(
+        "duration and cost of rebalancing under load", python("bench.moves"), (NODE, LOADGEN)
+    ),
+    "slow-leave": Benchmark(
+        "`piccolo leave` on a link of 8 Mbit/s; needs root",
+        python("bench.slow_leave"),
+        (NODE, "ip", "tc"),
+    ),
+    "failover": Benchmark(
+        "failover time of a busy database of 1 GB", python("bench.failover"), (NODE,)
+    ),
+    "quiet": Benchmark(
+        "traffic and CPU of an idle cluster, and failover time", python("bench.quiet"), (NODE,)
+    ),
+    "pin": Benchmark("tail latency with each --pin", python("bench.pin"), (NODE, LOADGEN)),
+    "dev": Benchmark("start time of `piccolo dev`", python("bench.dev"), (NODE, CERIALIZER)),
+    "rest": Benchmark(
+        "CPU of an HTTP request beside webdis",
+        python("bench.rest"),
+        (NODE, CERIALIZER, REDIS_SERVER, "webdis", "wrk"),
+    ),
+    "watch": Benchmark(
+        "changes a second that a watcher follows", python("bench.watch"), (NODE, CERIALIZER)
+    ),
+    "loadgen": Benchmark(
+        "CPU of loadgen beside redis-benchmark", python("bench.loadgen"), (NODE, LOADGEN, *REDIS)
+    ),
+    "parser": Benchmark("criterion: the RESP parser", cargo("bench", "--bench", "parser")),
+    "shard": Benchmark("criterion: a shard without I/O", cargo("bench", "--bench", "shard")),
+    "table": Benchmark("criterion: the hash table", cargo("bench", "--bench", "table")),
+    "stalls": Benchmark(
+        "the longest turns of a shard that is filled",
+        cargo("run", "--release", "--example", "stalls"),
+    ),
+}
+
+
+def build(benchmarks: list[Benchmark]) -> None:
+    needs = [need for benchmark in benchmarks for need in benchmark.needs]
+    unnamed = [need for need in needs if need in BUILDS and not os.environ.get(need)]
+    for what in dict.fromkeys(BUILDS[need] for need in unnamed):
+        if subprocess.run(["cargo", "build", "--locked", "--release", *what], cwd=ROOT).returncode:
+            raise SystemExit("tests/bench/run: the build has failed")

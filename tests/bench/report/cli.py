@@ -1,0 +1,154 @@
+"""Runs a fixed set of benchmarks, and rewrites docs/performance.md and the README's table.
+
+Takes about ten minutes on two cores, which must be otherwise idle. The baseline is Valkey:
+
+  micromamba create -p DIR -c conda-forge valkey-server=9.1
+  tests/bench/run report --valkey DIR/bin/valkey-server
+
+Each section's results are saved when it finishes, and a failed section does not stop the others.
+The pages are written only if all sections have results from the same build and machine.
+"""
+
+import argparse
+import contextlib
+import datetime
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from tests.bench import samples
+from tests.bench.catalog import BENCHMARKS, BUILDS, build
+from tests.bench.report import pages
+from tests.bench.report.results import Result, Setup, current_commit, current_setup, output
+from tests.bench.report.sections import SECTIONS
+from tests.harness.packages import require_programs
+from tests.harness.project import REDIS_SERVER, ROOT, TARGET
+from tests.harness.usage import stolen_s
+
+TEMPLATE = Path(__file__).with_name("performance.template")
+# Only a guard against a hang.
+BENCHMARK_SECONDS_MAX = 240
+CLEANUP_SECONDS = 5
+
+
+def main(words: list[str]) -> None:
+    args = _parse(words)
+    folder = args.results or TARGET / "bench" / ("quick" if args.quick else "report")
+    folder.mkdir(parents=True, exist_ok=True)
+    if not args.render:
+        _run_sections(args, folder)
+    try:
+        _write_pages(folder)
+    except pages.RenderError as error:
+        raise SystemExit(f"no page was written; {error}") from None
+
+
+def _parse(words: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="tests/bench/run report",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("sections", nargs="*", metavar="SECTION", help=f"run only these: {', '.join(SECTIONS)}")
+    add("--valkey", default="valkey-server", metavar="PROGRAM", help="default: on the PATH")
+    add("--render", action="store_true", help="run nothing, and use the saved results")
+    add("--quick", action="store_true", help="tiny sizes; writes the pages beside the results")
+    add("--results", type=Path, metavar="DIR", help="default: target/bench/report or quick")
+    args = parser.parse_args(words)
+    if unknown := [name for name in args.sections if name not in SECTIONS]:
+        parser.error(f"no section is called {unknown[0]}: see --help")
+    if args.render and args.sections:
+        parser.error("--render takes no SECTION")
+    return args
+
+
+def _run_sections(args: argparse.Namespace, folder: Path) -> None:
+    valkey = _prepare(args.valkey)
+    setup = current_setup(valkey, args.quick)
+    if not args.sections:
+        # If this run is interrupted, an earlier run must not fill its gaps.
+        for name in SECTIONS:
+            (folder / f"{name}.json").unlink(missing_ok=True)
+    failed = []
+    for name in args.sections or SECTIONS:
+        print(f"\n==== {name}", flush=True)
+        if result := _measure(name, setup, valkey):
+            (folder / f"{name}.json").write_text(json.dumps(result, indent=1))
+        else:
+            failed.append(name)
+    if failed:
+        raise SystemExit(f"no page was written; repeat the failed sections: {' '.join(failed)}")
+
+
+def _prepare(valkey: str) -> str:
+    """Exits at once if any section would lack a program. Returns the path of Valkey."""
+    path = shutil.which(valkey)
+    if not path or not output(path, "--version").startswith("Valkey"):
+        raise SystemExit(f"{valkey} is missing or is not Valkey: see tests/bench/run report --help")
+    runs = (run for section in SECTIONS.values() for run in section.runs)
+    benchmarks = [BENCHMARKS[run.benchmark] for run in runs]
+    needs = {need for benchmark in benchmarks for need in benchmark.needs}
+    require_programs(*sorted(needs - {*BUILDS, REDIS_SERVER}))
+    build(benchmarks)
+    return os.path.abspath(path)
+
+
+def _measure(name: str, setup: Setup, valkey: str) -> Result | None:
+    """None if a benchmark has failed."""
+    commands = [run.command(setup["is_quick"]) for run in SECTIONS[name].runs]
+    now = datetime.datetime.now(datetime.UTC)
+    began, stolen = time.monotonic(), stolen_s()
+    with tempfile.NamedTemporaryFile() as file:
+        variables = {**os.environ, samples.VARIABLE: file.name, "PICCOLO_REDIS_SERVER": valkey}
+        if not all(_succeeds(command, variables) for command in commands):
+            return None
+        return Result(
+            setup=setup,
+            began=now.isoformat(timespec="seconds"),
+            commit=current_commit(),
+            seconds=time.monotonic() - began,
+            stolen_seconds=stolen_s() - stolen,
+            commands=[shlex.join(command) for command in commands],
+            samples=samples.read(Path(file.name)),
+        )
+
+
+def _succeeds(command: list[str], variables: dict[str, str]) -> bool:
+    """Runs a benchmark in its own process group, so that none of its servers outlives it."""
+    process = subprocess.Popen(command, cwd=ROOT, env=variables, start_new_session=True)
+    try:
+        return process.wait(BENCHMARK_SECONDS_MAX) == 0
+    except subprocess.TimeoutExpired as error:
+        print(error, file=sys.stderr)
+        return False
+    finally:
+        # SIGINT first, so that the benchmark deletes its temporary files.
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGINT)
+            time.sleep(CLEANUP_SECONDS)
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+def _write_pages(folder: Path) -> None:
+    files = {name: folder / f"{name}.json" for name in SECTIONS}
+    results: dict[str, Result] = {
+        name: json.loads(file.read_text()) for name, file in files.items() if file.exists()
+    }
+    texts = {
+        "docs/performance.md": pages.performance(TEMPLATE.read_text(), results),
+        "README.md": pages.readme((ROOT / "README.md").read_text(), results),
+    }
+    is_quick = results["one-node"]["setup"]["is_quick"]
+    for name, text in texts.items():
+        path = folder / Path(name).name if is_quick else ROOT / name
+        path.write_text(text)
+        print(f"wrote {path}")

@@ -1,0 +1,79 @@
+"""What is saved of each section: its samples, and the machine and programs that produced them."""
+
+import hashlib
+import os
+import platform
+import re
+import subprocess
+from pathlib import Path
+from typing import TypedDict
+
+from tests.bench.samples import Sample
+from tests.harness.project import CERIALIZER, LOADGEN, PICCOLO, ROOT
+
+
+class Setup(TypedDict):
+    """All sections of a page must agree in this."""
+
+    cpu: str
+    cores: int
+    memory_gib: int
+    kernel: str
+    versions: dict[str, str]
+    # Identifies the build, which the checkout's commit cannot do with PICCOLO_BIN.
+    piccolo_sha256: str
+    is_quick: bool
+
+
+class Result(TypedDict):
+    setup: Setup
+    # UTC, in ISO 8601.
+    began: str
+    commit: str
+    seconds: float
+    stolen_seconds: float
+    commands: list[str]
+    samples: list[Sample]
+
+
+def current_setup(valkey: str, is_quick: bool) -> Setup:
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    versions = {path.name: _version(path) for path in (PICCOLO, CERIALIZER, LOADGEN)}
+    versions |= {"Valkey": _version(valkey), "redis-benchmark": _version("redis-benchmark")}
+    # webdis has no flag for its version: with any argument it starts a server.
+    versions |= {package: _debian_version(package) for package in ("webdis", "wrk")}
+    return Setup(
+        cpu=model[1] if model else platform.machine(),
+        cores=len(os.sched_getaffinity(0)),
+        memory_gib=round(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30),
+        kernel=f"{platform.system()} {platform.release()}",
+        versions=versions,
+        piccolo_sha256=hashlib.sha256(PICCOLO.read_bytes()).hexdigest(),
+        is_quick=is_quick,
+    )
+
+
+def current_commit() -> str:
+    commit = output("git", "rev-parse", "--short=8", "HEAD")
+    changes = output("git", "status", "--porcelain", "--untracked-files=no", "--", ":!*.md")
+    return f"{commit or 'unknown'}{', with uncommitted changes' if changes else ''}"
+
+
+def output(*command: str | Path) -> str:
+    """Empty if the program is missing or fails."""
+    try:
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        return ""
+    return done.stdout.strip()
+
+
+def _version(program: str | Path) -> str:
+    if not (found := re.search(r"\d+\.\d+\S*", output(program, "--version"))):
+        raise SystemExit(f"`{program} --version` prints no version: check the path")
+    return found[0]
+
+
+def _debian_version(package: str) -> str:
+    found = re.match(r"[\d.]+", output("dpkg-query", "--show", "--showformat=${Version}", package))
+    return found[0] if found else "of unknown version"

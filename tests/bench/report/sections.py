@@ -1,0 +1,144 @@
+"""The sections of the page: the benchmarks that each runs, and the tables that it shows."""
+
+import dataclasses
+import shlex
+from collections.abc import Sequence
+
+from tests.bench.report.tables import Table, figure, ratio
+
+
+@dataclasses.dataclass(frozen=True)
+class Run:
+    # A name in the catalog.
+    benchmark: str
+    flags: str
+    # With --quick these follow `flags`, and so override them.
+    quick_flags: str
+
+    def command(self, is_quick: bool) -> list[str]:
+        flags = f"{self.flags} {self.quick_flags}" if is_quick else self.flags
+        return ["tests/bench/run", self.benchmark, "--", *shlex.split(flags)]
+
+
+@dataclasses.dataclass(frozen=True)
+class Section:
+    runs: Sequence[Run]
+    tables: Sequence[Table]
+
+
+CPU_RATIO = ratio("CPU ratio", "piccolo", "cpu_us")
+CPU = [
+    figure("Piccolo, us", "piccolo", "cpu_us"),
+    figure("Valkey, us", "redis", "cpu_us"),
+    CPU_RATIO,
+]
+THROUGHPUT = [
+    figure("Piccolo, ops/s", "piccolo", "per_second", 0),
+    figure("Valkey, ops/s", "redis", "per_second", 0),
+    ratio("throughput ratio", "piccolo", "per_second"),
+]
+RESIDENT = [
+    figure("Piccolo, bytes", "piccolo", "resident_bytes", 0),
+    figure("Valkey, bytes", "redis", "resident_bytes", 0),
+    ratio("ratio", "piccolo", "resident_bytes"),
+]
+OVERHEAD = [
+    figure("Piccolo, overhead", "piccolo", "overhead_bytes", 0),
+    figure("Valkey, overhead", "redis", "overhead_bytes", 0),
+]
+WITHOUT_DISK = [
+    figure("Piccolo without disk, us", "no disk", "cpu_us"),
+    ratio("ratio to that", "piccolo", "cpu_us", baseline="no disk"),
+]
+LATENCY = [
+    figure("Valkey, us", "redis", "latency_us", 0),
+    figure("one replica, us", "one replica", "latency_us", 0),
+    ratio("ratio", "one replica", "latency_us"),
+    figure("three replicas, us", "three replicas", "latency_us", 0),
+    ratio("ratio", "three replicas", "latency_us"),
+]
+FAILOVER = [
+    figure("crashes", "piccolo", "seconds", 0, summary=len),
+    figure("median, s", "piccolo", "seconds"),
+    figure("maximum, s", "piccolo", "seconds", summary=max),
+]
+REBALANCING = [
+    figure("total, s", "piccolo", "seconds", 1),
+    figure("migrating, s", "piccolo", "migrating_seconds", 1),
+    figure("CPU per migrated key, us", "piccolo", "cpu_us", 1),
+    figure("replicas migrated / minimum", "piccolo", "over_minimum"),
+    figure("errors", "piccolo", "errors", 0),
+    figure("p99.9, ms", "piccolo", "p99_9_ms", 1),
+    figure("maximum, ms", "piccolo", "max_ms", 0),
+    figure("CPU steal, ms", "piccolo", "stolen_ms", 0),
+]
+TINY = "--rounds 1 --keys 10000 --calls 20000"
+
+# Each name is a placeholder in performance.template.
+SECTIONS = {
+    "one-node": Section(
+        [Run("cluster", "--nodes 1 --replicas 1 --keys 1000000 --calls 600000 --rounds 5", TINY)],
+        [Table("workload", CPU + THROUGHPUT)],
+    ),
+    "three-replicas": Section(
+        [Run("cluster", "--nodes 3 --replicas 3 --keys 1000000 --calls 600000 --rounds 5", TINY)],
+        [Table("workload", CPU + THROUGHPUT)],
+    ),
+    "persistence": Section(
+        [Run("disk", "cost --rounds 3", "--rounds 1 --set-keys 10000 --calls 20000")],
+        [Table("workload", CPU + WITHOUT_DISK)],
+    ),
+    "forwarding": Section(
+        [
+            Run(
+                "forwarded",
+                "--pipeline 16 --batches 30000 --rounds 5",
+                "--rounds 1 --keys 2000 --batches 1000",
+            )
+        ],
+        [Table("workload", CPU)],
+    ),
+    "latency": Section(
+        [
+            Run(
+                "latency",
+                "--keys 100000 --rate 10000 --seconds 2 --rounds 5",
+                "--rounds 1 --rate 500 --keys 10000",
+            )
+        ],
+        [Table("command, percentile", LATENCY)],
+    ),
+    "memory": Section(
+        [Run("memory", "--keys 1000000", "--keys 20000")],
+        [Table("value size", RESIDENT + OVERHEAD)],
+    ),
+    "scripts": Section(
+        [Run("scripts", "--keys 1000000 --calls 200000 --rounds 5", TINY)],
+        [Table("workload", CPU)],
+    ),
+    "collections": Section(
+        [Run("collections", "--pipelines 16 --rounds 3", "--rounds 1 --elements 10000")],
+        [Table("workload", CPU), Table("memory per element", RESIDENT)],
+    ),
+    "rest": Section(
+        [Run("rest", "--secs 1 --rounds 5", "--rounds 1")],
+        [Table("request", CPU + THROUGHPUT)],
+    ),
+    "failover": Section(
+        [
+            Run("quiet", "--nodes 3 3 3 --seconds 1", "--nodes 3"),
+            Run("failover", "--keys 100000 --kills 3", "--keys 2000 --kills 1"),
+        ],
+        [Table("killed node", FAILOVER)],
+    ),
+    "rebalancing": Section(
+        [
+            Run(
+                "moves",
+                "--keys 1000000 --rate 2000 --seconds 20",
+                "--keys 20000 --rate 200 --seconds 40",
+            )
+        ],
+        [Table("change", REBALANCING)],
+    ),
+}

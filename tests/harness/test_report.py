@@ -1,0 +1,104 @@
+"""The rendering of docs/performance.md and of the README's table."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.bench import samples
+from tests.bench.catalog import BENCHMARKS
+from tests.bench.report import pages
+from tests.bench.report.cli import TEMPLATE
+from tests.bench.report.results import Result, Setup
+from tests.bench.report.sections import CPU, SECTIONS
+from tests.bench.report.tables import Table
+from tests.bench.samples import Sample
+from tests.harness.project import ROOT
+
+
+def rounds(workload: str, server: str, *micros: float) -> list[Sample]:
+    return [Sample(workload=workload, server=server, figures={"cpu_us": one}) for one in micros]
+
+
+def result(piccolo_us: float = 1, began: str = "2026-01-02T03:00", build: str = "a") -> Result:
+    setup = Setup(
+        cpu="Some CPU",
+        cores=2,
+        memory_gib=8,
+        kernel="Linux 6.1",
+        versions={"piccolo": "0.3.0", "Valkey": "9.1.0"},
+        piccolo_sha256=build,
+        is_quick=False,
+    )
+    return Result(
+        setup=setup,
+        began=began,
+        commit="0123abcd",
+        seconds=10,
+        stolen_seconds=0,
+        commands=["tests/bench/run some"],
+        samples=rounds("GET", "piccolo", piccolo_us) + rounds("GET", "redis", 4),
+    )
+
+
+def whole_run() -> dict[str, Result]:
+    return {name: result() for name in SECTIONS}
+
+
+def test_a_ratio_is_the_median_of_the_ratios_of_the_rounds() -> None:
+    measured = rounds("GET", "piccolo", 1, 2, 9) + rounds("GET", "redis", 4, 1, 3)
+    assert Table("workload", CPU).render(measured).endswith("| GET | 2.00 | 3.00 | 2.00 |")
+
+
+def test_a_missing_figure_leaves_its_cell_empty_and_a_row_without_figures_is_dropped() -> None:
+    measured = rounds("batch", "piccolo", 1500) + rounds("other", "no disk", 1)
+    assert Table("workload", CPU).render(measured).splitlines()[2:] == [
+        "| batch | 1,500.00 |  |  |"
+    ]
+
+
+def test_the_page_names_the_run_and_has_every_section() -> None:
+    page = pages.performance(TEMPLATE.read_text(), whole_run())
+    for fact in ("2026-01-02", "0123abcd", "Some CPU, 2 cores", "8 GiB", "Linux 6.1", "9.1.0"):
+        assert fact in page
+    assert page.count("```\ntests/bench/run some\n```") == page.count("\n## ") == len(SECTIONS)
+
+
+def test_every_section_runs_a_listed_benchmark() -> None:
+    assert all(run.benchmark in BENCHMARKS for one in SECTIONS.values() for run in one.runs)
+
+
+def test_the_readme_changes_only_between_its_markers() -> None:
+    old = (ROOT / "README.md").read_text()
+    results = whole_run() | {"three-replicas": result(piccolo_us=10)}
+    new = pages.readme(old, results)
+    assert "| GET | 0.25 | 2.50 |" in new
+    assert new.split(pages.BEGIN)[0] == old.split(pages.BEGIN)[0]
+    assert new.split(pages.END)[1] == old.split(pages.END)[1]
+    assert pages.readme(new, results) == new
+
+
+def test_a_readme_without_markers_is_refused() -> None:
+    with pytest.raises(pages.RenderError, match="needs the lines"):
+        pages.readme("# Piccolo\n", whole_run())
+
+
+def test_a_run_that_lacks_a_section_is_refused() -> None:
+    results = whole_run()
+    del results["rest"]
+    with pytest.raises(pages.RenderError, match=r"without results: rest$"):
+        pages.performance("", results)
+
+
+def test_sections_of_different_builds_are_refused() -> None:
+    results = whole_run() | {"rest": result(began="2026-01-01T03:00", build="b")}
+    with pytest.raises(pages.RenderError, match=r"another build or machine: rest$"):
+        pages.performance("", results)
+
+
+def test_recorded_samples_are_read_back_in_order(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(samples.VARIABLE, str(tmp_path / "samples"))
+    samples.record("GET", "piccolo", cpu_us=2)
+    samples.record("GET", "piccolo", cpu_us=1)
+    assert samples.read(tmp_path / "samples") == rounds("GET", "piccolo", 2, 1)
