@@ -148,14 +148,10 @@ DURABILITY = [
            "group.as_ref()?;", "group.as_ref().filter(|_| dirty)?;",
            SIMULATOR),
     Mutant("a deposed leader acknowledges its writes", SHARD + "slots/effects.rs",
-           "while let Some(requester) = self\n"
-           "                    .pending_replies\n"
-           "                    .abandon_next(&mut self.local_slots[slot_index].pending_replies)\n"
-           "                {\n"
-           "                    env.answer(requester, Answer::Outcome(Outcome::Unknown));",
+           "while let Some(requester) = self.pending_replies.abandon_next(queue) {\n"
+           "            env.answer(requester, Answer::Outcome(Outcome::Unknown));",
            "let all = Version { term: piccolo_schema::ids::Term::MAX, seq: u64::MAX }; "
-           "while let Some((requester, reply)) = self.pending_replies"
-           ".pop_committed(&mut self.local_slots[slot_index].pending_replies, all) { "
+           "while let Some((requester, reply)) = self.pending_replies.pop_committed(queue, all) { "
            "env.reply(requester, &reply);",
            unit("core", "a_deposed_leader_does_not_acknowledge")),
     Mutant("a write does not wait for an absent second voter", SHARD + "slots/second_voter.rs",
@@ -189,20 +185,20 @@ ORDERING = [
     Mutant("an idle slot drops its fences", SHARD + "slots/local_slot.rs",
            " && self.fences.is_empty()", "",
            ordering("the_fence_redirects_a_request_sent_behind_a_redirected_one")),
-    Mutant("a fence expires before the requests behind it", SHARD + "slots/local_slot.rs",
+    Mutant("a fence expires before the requests behind it", SHARD + "slots/local_slot/fences.rs",
            "< 4 * DEADLINE", "< 3 * DEADLINE",
            ordering("the_fence_outlives_every_request")),
-    Mutant("any node lifts a fence", SHARD + "slots/local_slot.rs",
+    Mutant("any node lifts a fence", SHARD + "slots/local_slot/fences.rs",
            "position(|fence| fence.source == source)", "position(|_| true)",
            ordering("another_node_does_not_lift_the_fence")),
-    Mutant("either link lifts a fence", SHARD + "slots/local_slot.rs",
+    Mutant("either link lifts a fence", SHARD + "slots/local_slot/fences.rs",
            "fence.links[link_of(work)] = false;", "fence.links = [false; 2];",
            ordering("a_request_on_the_other_link_does_not_lift_the_fence")),
     Mutant("serve a new request while older ones are held", SHARD + "slots/serve.rs",
            "let can_run_now = !local_slot.has_held()", "let can_run_now = true",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
-    Mutant("serve held requests in reverse order", SHARD + "slots/local_slot.rs",
-           "transition.held.push_back(", "transition.held.push_front(",
+    Mutant("serve held requests in reverse order", SHARD + "slots/local_slot/request_queue.rs",
+           "self.requests.push_back(", "self.requests.push_front(",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
     Mutant("a request overtakes a full queue of held requests", SHARD + "slots/serve.rs",
            "while serves && self.resume_oldest(env, slot_index, true) {}\n"

@@ -10,8 +10,10 @@ pub(crate) mod change_feed;
 mod effects;
 pub(crate) mod eviction;
 pub(crate) mod fast_path;
+mod held_requests;
 mod history;
 mod key_counts;
+mod lazy_free;
 pub(crate) mod local_slot;
 pub(crate) mod marks;
 mod mutation;
@@ -23,7 +25,6 @@ mod scratch;
 mod second_voter;
 mod serve;
 pub(crate) mod successor;
-mod turn_budget;
 pub(crate) mod wal;
 pub(crate) mod watched_keys;
 
@@ -31,25 +32,22 @@ use std::collections::BTreeMap;
 
 use piccolo_command::script::Scripts;
 use piccolo_ring::group::{Group, Safeguards};
-use piccolo_schema::ids::{Era, Slot, Term};
+use piccolo_schema::ids::Slot;
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
-use piccolo_store::Tables;
-use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use acknowledgement::PendingReplies;
 use change_feed::ChangeFeed;
 use eviction::Eviction;
+use held_requests::HeldRequests;
+use lazy_free::LazyFree;
 use local_slot::LocalSlot;
 use marks::Marks;
 use partition::SlotPartition;
+use replicas::DroppedReplicas;
 use routes::Routes;
 use scratch::Scratch;
-use turn_budget::TurnBudget;
-
-/// Limit on the entries of dropped tables that one turn frees.
-const LAZY_FREE_ENTRIES_MAX: usize = 2048;
 
 /// The slots of one shard.
 #[derive(Debug)]
@@ -66,21 +64,13 @@ pub(crate) struct Slots {
     pub(crate) marks: Marks,
     pub(crate) scripts: Box<Scripts>,
     pending_replies: PendingReplies,
-    /// Slots that may have held requests to resume.
-    to_resume: SlotSet,
-    turn_budget: TurnBudget,
-    /// The era and term of each replica that this node has dropped. A later replica of the slot
-    /// must not go back below them.
-    dropped_terms: BTreeMap<Slot, (Era, Term)>,
-    /// Slots in which a dropped replica held entries. An empty replica of such a slot does not
-    /// vote.
-    once_held: SlotSet,
+    held_requests: HeldRequests,
+    dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.
     safeguards: Safeguards,
     /// Slots that refuse snapshots until the given time, because the last one could not be decoded.
     refuses_snapshots_until: BTreeMap<Slot, Moment>,
-    /// Tables that wait for lazy free. Freeing a large table at once can take seconds.
-    dropped_tables: Vec<Tables>,
+    pub(crate) lazy_free: LazyFree,
     scratch: Scratch,
     /// Keys watched since the records of watched keys were last counted.
     watches_renewed: usize,
@@ -109,13 +99,11 @@ impl Slots {
                 context.published().scripts.clone(),
             )),
             pending_replies: PendingReplies::default(),
-            to_resume: SlotSet::default(),
-            turn_budget: TurnBudget::default(),
-            dropped_terms: BTreeMap::new(),
-            once_held: SlotSet::default(),
+            held_requests: HeldRequests::default(),
+            dropped_replicas: DroppedReplicas::default(),
             safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),
-            dropped_tables: Vec::new(),
+            lazy_free: LazyFree::default(),
             scratch: Scratch::default(),
             watches_renewed: 0,
         }
@@ -154,16 +142,6 @@ impl Slots {
     /// Whether dropped tables still wait to be freed.
     #[inline]
     pub(crate) fn has_dropped_tables(&self) -> bool {
-        !self.dropped_tables.is_empty()
-    }
-
-    /// Frees the next entries of a dropped table (lazy free).
-    #[inline]
-    pub(crate) fn free_dropped_tables(&mut self) {
-        if let Some(table) = self.dropped_tables.last_mut()
-            && table.drop_step(LAZY_FREE_ENTRIES_MAX)
-        {
-            self.dropped_tables.pop();
-        }
+        !self.lazy_free.tables.is_empty()
     }
 }

@@ -54,7 +54,7 @@ impl Shard {
         self.dispatch_events();
         self.clients.end_turn(&self.slots, &mut self.env);
         self.slots.write_wal(&self.env.context);
-        self.slots.free_dropped_tables();
+        self.slots.lazy_free.free_dropped_tables();
         let context = &mut self.env.context;
         self.maintenance.publish(&mut self.slots, context);
         context.published().publish(&context.counters);

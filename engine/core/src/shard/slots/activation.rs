@@ -130,7 +130,7 @@ impl Slots {
     /// Drops a slot's inactive replica, and removes the slot from the WAL.
     pub(crate) fn drop_inactive_replica(&mut self, slot: Slot) {
         let Some(disk) = &mut self.feed.disk else { return };
-        self.dropped_tables.extend(disk.inactive.take(slot).map(|inactive| inactive.table));
+        self.lazy_free.tables.extend(disk.inactive.take(slot).map(|inactive| inactive.table));
         disk.wal.log_dropped(slot);
     }
 

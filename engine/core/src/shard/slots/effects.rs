@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use piccolo_ring::group::{Effect, Group, LeaseGrants};
-use piccolo_schema::ids::Version;
+use piccolo_ring::group::{Effect, Group, Lane, LeaseGrants};
+use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::link::Outcome;
-use piccolo_schema::slot_message::Body;
+use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_store::apply::apply;
 use piccolo_store::{Tables, record};
 use piccolo_wal::position::SlotPosition;
@@ -110,45 +110,20 @@ impl Slots {
     ) -> Result<(), record::NotARecord> {
         let slot = self.slot_at(slot_index);
         match effect {
-            Effect::Send { to, lane, message } => {
-                if !env.peers.without_renames.is_empty() && self.withhold_rename(env, to, &message)
-                {
-                    return Ok(());
-                }
-                if matches!(message.body, Body::Vote { .. }) {
-                    self.marks.events.push((slot, Event::Voted));
-                }
-                match &mut self.feed.disk {
-                    Some(disk) if disk.must_defer(&message) => {
-                        disk.send_when_durable(&mut env.peers, to, message);
-                    }
-                    _ => env.peers.send(to, lane, message),
-                }
-            }
+            Effect::Send { to, lane, message } => self.send_message(env, slot, to, lane, message),
             Effect::Apply(version, records) => {
                 self.apply(&mut env.context, slot_index, version, &records)?;
             }
             Effect::BeginAside => {
                 let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged);
-                self.dropped_tables.push(staged);
+                self.lazy_free.tables.push(staged);
             }
             Effect::AddAside(records) => {
                 let staged = &mut self.local_slots[slot_index].transition().staged;
-                apply(staged, env.context.hasher, &records, &mut self.dropped_tables)?;
+                apply(staged, env.context.hasher, &records, &mut self.lazy_free.tables)?;
             }
             Effect::DropAside => self.drop_staged(slot_index),
-            Effect::InstallAside => {
-                let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged);
-                let version = self.group(slot).map_or(Version::ZERO, Group::last);
-                if let Some(disk) = &mut self.feed.disk {
-                    self.dropped_tables
-                        .extend(disk.inactive.take(slot).map(|inactive| inactive.table));
-                    disk.on_follower_snapshot(slot, &staged);
-                }
-                self.replace_table(&mut env.context, slot_index, version, staged);
-                self.local_slots[slot_index].update_group_size();
-                self.local_slots[slot_index].free_idle_transition();
-            }
+            Effect::InstallAside => self.install_staged(&mut env.context, slot_index),
             Effect::Leads => {
                 if let Some(disk) = &mut self.feed.disk {
                     disk.wal.prioritize_checkpoint(slot);
@@ -159,23 +134,18 @@ impl Slots {
                 }
             }
             Effect::Serves => {
-                self.to_resume.insert(slot);
+                self.held_requests.mark(slot);
                 self.marks.may_migrate.insert(slot);
             }
             Effect::Follows => {
                 self.local_slots[slot_index].update_group_size();
                 self.learn_own_route(env, slot_index);
-                self.to_resume.insert(slot);
+                self.held_requests.mark(slot);
             }
             Effect::Committed => self.acknowledge(env, slot_index),
             Effect::Deposed | Effect::Abandon => {
-                while let Some(requester) = self
-                    .pending_replies
-                    .abandon_next(&mut self.local_slots[slot_index].pending_replies)
-                {
-                    env.answer(requester, Answer::Outcome(Outcome::Unknown));
-                }
-                self.to_resume.insert(slot);
+                self.abandon_pending_replies(env, slot_index);
+                self.held_requests.mark(slot);
             }
             Effect::Void => {
                 self.replace_table(&mut env.context, slot_index, Version::ZERO, Tables::new());
@@ -186,6 +156,30 @@ impl Slots {
         Ok(())
     }
 
+    /// Sends a message of the replica of `slot`, after an fsync if the message needs one.
+    #[inline]
+    fn send_message(
+        &mut self,
+        env: &mut ShardEnv,
+        slot: Slot,
+        to: NodeId,
+        lane: Lane,
+        message: SlotMessage,
+    ) {
+        if !env.peers.without_renames.is_empty() && self.withhold_rename(env, to, &message) {
+            return;
+        }
+        if matches!(message.body, Body::Vote { .. }) {
+            self.marks.events.push((slot, Event::Voted));
+        }
+        match &mut self.feed.disk {
+            Some(disk) if disk.must_defer(&message) => {
+                disk.send_when_durable(&mut env.peers, to, message);
+            }
+            _ => env.peers.send(to, lane, message),
+        }
+    }
+
     fn drop_replica(&mut self, context: &mut Context, slot_index: usize) {
         let slot = self.slot_at(slot_index);
         self.drop_staged(slot_index);
@@ -194,13 +188,10 @@ impl Slots {
         }
         self.replace_table(context, slot_index, Version::ZERO, Tables::new());
         if let Some(group) = self.local_slots[slot_index].group.take() {
-            self.dropped_terms.insert(slot, (group.era(), group.term()));
-            if !group.has_never_held() {
-                self.once_held.insert(slot);
-            }
+            self.dropped_replicas.record(slot, &group);
         }
         self.update_voter_wait(slot_index);
-        self.to_resume.insert(slot);
+        self.held_requests.mark(slot);
         self.marks.needs_recount.insert(slot);
     }
 
@@ -217,12 +208,34 @@ impl Slots {
         self.release_to_watchers(slot_index);
     }
 
+    /// Answers the requests with pending replies: their outcome will never be known here.
+    fn abandon_pending_replies(&mut self, env: &mut ShardEnv, slot_index: usize) {
+        let queue = &mut self.local_slots[slot_index].pending_replies;
+        while let Some(requester) = self.pending_replies.abandon_next(queue) {
+            env.answer(requester, Answer::Outcome(Outcome::Unknown));
+        }
+    }
+
+    /// Replaces the slot's entries with its staged snapshot, which is complete.
+    fn install_staged(&mut self, context: &mut Context, slot_index: usize) {
+        let slot = self.slot_at(slot_index);
+        let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged);
+        let version = self.group(slot).map_or(Version::ZERO, Group::last);
+        if let Some(disk) = &mut self.feed.disk {
+            self.lazy_free.tables.extend(disk.inactive.take(slot).map(|inactive| inactive.table));
+            disk.on_follower_snapshot(slot, &staged);
+        }
+        self.replace_table(context, slot_index, version, staged);
+        self.local_slots[slot_index].update_group_size();
+        self.local_slots[slot_index].free_idle_transition();
+    }
+
     /// Discards a staged snapshot that will never be complete.
     fn drop_staged(&mut self, slot_index: usize) {
-        self.to_resume.insert(self.slot_at(slot_index));
-        if let Some(moving) = &mut self.local_slots[slot_index].transition {
-            let staged = std::mem::take(&mut moving.staged);
-            self.dropped_tables.push(staged);
+        self.held_requests.mark(self.slot_at(slot_index));
+        if let Some(transition) = &mut self.local_slots[slot_index].transition {
+            let staged = std::mem::take(&mut transition.staged);
+            self.lazy_free.tables.push(staged);
         }
     }
 }
@@ -237,8 +250,8 @@ fn counted_state(group: &Group) -> (bool, bool, bool, bool, Version) {
 #[cfg(test)]
 mod tests {
     use piccolo_ring::group::ANY_RING;
-    use piccolo_schema::ids::{Era, NodeId, Slot, Term};
-    use piccolo_schema::slot_message::{Change, ChangeKind, Changes as Sent, Config, SlotMessage};
+    use piccolo_schema::ids::{Era, Term};
+    use piccolo_schema::slot_message::{Change, ChangeKind, Changes as Sent, Config};
     use piccolo_schema::time::Now;
     use piccolo_store::Entry;
     use piccolo_store::record::Record;
@@ -276,7 +289,7 @@ mod tests {
         Record::Put(entry).write(&mut whole);
         let nothing = (Version::ZERO, 0);
         assert_eq!(send_snapshot(&mut shard, 1, [&whole[..], b"?"].concat()), nothing);
-        assert_eq!(send_snapshot(&mut shard, 2, whole.clone()), nothing, "not again and again");
+        assert_eq!(send_snapshot(&mut shard, 2, whole.clone()), nothing, "refused for a while");
         now.moment = now.moment + UNDECODABLE_SNAPSHOT_DELAY;
         shard.set_now(now);
         assert_eq!(send_snapshot(&mut shard, 3, whole.clone()), (HELD, 1));

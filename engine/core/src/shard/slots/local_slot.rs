@@ -1,10 +1,10 @@
 //! A shard's state of one slot: its entries, its replica, and the requests and replies that wait.
 
-use std::collections::VecDeque;
+mod fences;
+mod request_queue;
 
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::Version;
-use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::tally::CountedTable;
 use piccolo_store::{Tables, prefetch};
@@ -12,11 +12,9 @@ use piccolo_wal::position::SlotPosition;
 
 use super::acknowledgement::PendingQueue;
 use crate::shard::context::members::Members;
-use crate::shard::mesh::work::{DEADLINE, Requester, Source, Work, WorkHeader};
-
-/// Limit on the bytes of requests that a slot holds. A single request may exceed it; further
-/// requests are refused.
-const HELD_BYTES_MAX: usize = 64 << 20;
+use crate::shard::mesh::work::{Requester, Work};
+use fences::Fences;
+use request_queue::{HeldRequest, RequestQueue};
 
 /// A shard's state of one slot. It is small because a shard has thousands, and the fields that
 /// every command reads come first.
@@ -36,11 +34,8 @@ pub(crate) struct LocalSlot {
 pub(crate) struct Transition {
     /// The staged snapshot that is being received.
     pub(crate) staged: Tables,
-    /// Requests that wait until the leader is known, or for a later turn.
-    held: VecDeque<HeldRequest>,
-    held_bytes: usize,
-    /// At most one fence for each requesting shard.
-    fences: Vec<Fence>,
+    held: RequestQueue,
+    fences: Fences,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,
 }
@@ -48,42 +43,6 @@ pub(crate) struct Transition {
 impl Transition {
     fn is_idle(&self) -> bool {
         self.held.is_empty() && self.fences.is_empty() && self.staged.is_empty()
-    }
-}
-
-/// Keeps commands in order after a redirect: requests from `source` with a round below `round` are
-/// redirected too.
-#[derive(Debug)]
-struct Fence {
-    source: Source,
-    round: u32,
-    raised: Moment,
-    /// Indexed by [`link_of`]: whether the link may still deliver requests that were sent after a
-    /// redirected one.
-    links: [bool; 2],
-}
-
-/// Which of a peer's two links carries this request: 0 for the ordinary link, 1 for the bulk link.
-fn link_of(work: &Work<'_>) -> usize {
-    usize::from(work.body.len() > ORDINARY_BYTES_MAX)
-}
-
-/// A request that waits in its slot.
-#[derive(Debug)]
-pub(crate) struct HeldRequest {
-    head: WorkHeader,
-    body: Vec<u8>,
-    pub(crate) requester: Requester,
-}
-
-impl HeldRequest {
-    /// Whether its deadline has passed, so that the requester no longer waits for it.
-    pub(super) fn is_overdue(&self, now: Moment) -> bool {
-        self.head.deadline <= now
-    }
-
-    pub(crate) fn work(&self) -> Work<'_> {
-        Work { head: self.head, body: &self.body }
     }
 }
 
@@ -157,37 +116,15 @@ impl LocalSlot {
         self.transition.get_or_insert_default()
     }
 
-    /// Whether a request was sent before its requester saw an earlier redirect, and so must be
-    /// redirected too. A request of a later round lifts the fence for its own link only, since it
-    /// may have overtaken older requests on the other link.
+    /// Whether a fence redirects the request. See [`Fences::check`].
+    #[inline]
     pub(super) fn check_fence(&mut self, work: &Work<'_>) -> bool {
-        let Some(transition) = &mut self.transition else { return false };
-        let source = work.head.source;
-        let Some(at) = transition.fences.iter().position(|fence| fence.source == source) else {
-            return false;
-        };
-        let fence = &mut transition.fences[at];
-        if work.head.fence < fence.round {
-            return true;
-        }
-        fence.links[link_of(work)] = false;
-        if fence.links == [false; 2] {
-            transition.fences.swap_remove(at);
-        }
-        false
+        self.transition.as_mut().is_some_and(|transition| transition.fences.check(work))
     }
 
     /// Records that a request from this requester was redirected.
     pub(super) fn raise_fence(&mut self, work: &Work<'_>, now: Moment) {
-        let fences = &mut self.transition().fences;
-        let (source, round) = (work.head.source, work.head.fence.wrapping_add(1));
-        let at = fences.iter().position(|known| known.source == source).unwrap_or(fences.len());
-        if at == fences.len() {
-            fences.push(Fence { source, round, raised: now, links: [false; 2] });
-        }
-        let fence = &mut fences[at];
-        (fence.round, fence.raised) = (fence.round.max(round), now);
-        fence.links[link_of(work)] = true;
+        self.transition().fences.raise(work, now);
     }
 
     /// Whether the slot already holds requests. Later requests must queue behind them.
@@ -197,49 +134,35 @@ impl LocalSlot {
 
     /// Queues a request until the leader is known. Returns false if the queue is full.
     pub(crate) fn hold(&mut self, work: &Work<'_>, requester: Requester) -> bool {
-        let transition = self.transition();
-        if !transition.held.is_empty() && transition.held_bytes + work.body.len() > HELD_BYTES_MAX {
-            return false;
-        }
-        transition.held_bytes += work.body.len();
-        transition.held.push_back(HeldRequest {
-            head: work.head,
-            body: work.body.to_vec(),
-            requester,
-        });
-        true
+        self.transition().held.push(work, requester)
     }
 
     /// Bytes of held requests whose deadline has passed.
     pub(crate) fn overdue_held_bytes(&self, now: Moment) -> usize {
-        let held = self.transition.iter().flat_map(|transition| &transition.held);
-        held.filter(|held| held.is_overdue(now)).map(|held| held.body.len()).sum()
+        self.transition.as_ref().map_or(0, |transition| transition.held.overdue_bytes(now))
     }
 
     /// Removes the oldest held request if its deadline has passed. Checking the front is enough,
     /// because all but the largest requests have the same timeout.
     pub(super) fn take_overdue(&mut self, now: Moment) -> Option<HeldRequest> {
-        self.transition.as_ref()?.held.front().filter(|held| held.is_overdue(now))?;
+        self.transition.as_ref()?.held.first().filter(|held| held.is_overdue(now))?;
         self.take_held()
     }
 
     /// The oldest held request.
     pub(super) fn first_held(&self) -> Option<Work<'_>> {
-        self.transition.as_ref()?.held.front().map(HeldRequest::work)
+        self.transition.as_ref()?.held.first().map(HeldRequest::work)
     }
 
     /// Removes and returns the oldest held request.
     pub(super) fn take_held(&mut self) -> Option<HeldRequest> {
-        let transition = self.transition.as_mut()?;
-        let held = transition.held.pop_front()?;
-        transition.held_bytes -= held.body.len();
-        Some(held)
+        self.transition.as_mut()?.held.pop()
     }
 
     /// Removes fences so old that every request sent before them has timed out.
     pub(crate) fn remove_expired_fences(&mut self, now: Moment) {
         if let Some(transition) = &mut self.transition {
-            transition.fences.retain(|fence| now.since(fence.raised) < 4 * DEADLINE);
+            transition.fences.remove_expired(now);
             self.free_idle_transition();
         }
     }

@@ -47,7 +47,7 @@ impl Slots {
                 .with_lookups(Some(&mut counters.lookups));
             run(&mut keyspace, &mut self.scripts);
             counters.expired += u64::from(keyspace.expired());
-            self.dropped_tables.extend(keyspace.take_cleared());
+            self.lazy_free.tables.extend(keyspace.take_cleared());
             keyspace.dirty()
         });
         if dirty && alone {
@@ -136,7 +136,7 @@ impl Slots {
             history.fill_values(slot, &local_slot.table);
         }
         let has_rename = local_slot.table.change(&mut context.counters.tally, slot, |table| {
-            apply(table, context.hasher, records, &mut self.dropped_tables)
+            apply(table, context.hasher, records, &mut self.lazy_free.tables)
         })?;
         local_slot.update_group_size();
         if let Some(disk) = &mut self.feed.disk {
@@ -160,7 +160,11 @@ impl Slots {
         with: Tables,
     ) {
         let (slot, local_slot) = (self.slot_at(slot_index), &mut self.local_slots[slot_index]);
-        self.dropped_tables.push(local_slot.table.replace(&mut context.counters.tally, slot, with));
+        self.lazy_free.tables.push(local_slot.table.replace(
+            &mut context.counters.tally,
+            slot,
+            with,
+        ));
         let delta = whole_delta(local_slot);
         self.feed.publish(&SlotChange { slot, version, delta }, local_slot);
     }

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_slot_has_one_place_in_one_shard() {
+    fn every_slot_has_one_index_in_one_shard() {
         for shards in [1, 2, 3, 4, 7, 64] {
             let mut slots = Vec::new();
             for shard_index in 0..shards {

@@ -1,18 +1,55 @@
 //! Delivers messages and events to a shard's replicas, and compares them with the target placement.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use piccolo_gossip::State;
 use piccolo_ring::group::{Effect, Group, Lane, Step};
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::Moment;
+use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
 use super::marks::Event;
 use super::successor::needs_successor;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+
+/// What a shard remembers of the replicas that it has dropped.
+#[derive(Debug, Default)]
+pub(super) struct DroppedReplicas {
+    /// The era and term of each. A later replica of the slot must not go back below them.
+    terms: BTreeMap<Slot, (Era, Term)>,
+    /// Slots in which a dropped replica held entries. An empty replica of such a slot does not
+    /// vote.
+    once_held: SlotSet,
+}
+
+impl DroppedReplicas {
+    /// Records that the replica of `slot` is dropped.
+    pub(super) fn record(&mut self, slot: Slot, group: &Group) {
+        self.terms.insert(slot, (group.era(), group.term()));
+        if !group.has_never_held() {
+            self.once_held.insert(slot);
+        }
+    }
+
+    /// Creates the replica that will handle `message`, or returns the answer of a node without one.
+    fn create_replica_for(
+        &self,
+        me: NodeId,
+        from: NodeId,
+        message: &SlotMessage,
+    ) -> Result<Group, Option<Box<Effect>>> {
+        let before = self.terms.get(&message.slot).copied();
+        if self.once_held.contains(message.slot) {
+            Group::handle_without_replica(me, from, message, before)
+        } else {
+            Group::handle_never_held(me, from, message, before)
+        }
+    }
+}
 
 impl Slots {
     /// Handles a replication message from another node.
@@ -29,8 +66,9 @@ impl Slots {
             return;
         }
         if self.local_slots[slot_index].group.is_none() {
-            match self.create_replica_for(env.context.me, from, &message) {
-                Ok(group) => {
+            match self.dropped_replicas.create_replica_for(env.context.me, from, &message) {
+                Ok(mut group) => {
+                    group.set_safeguards(self.safeguards);
                     self.local_slots[slot_index].group = Some(Box::new(group));
                     self.marks.needs_recount.insert(slot);
                 }

@@ -35,7 +35,7 @@ impl Slots {
             return self.redirect(env, slot_index, work, requester);
         }
         let can_run_now = !local_slot.has_held()
-            && !self.turn_budget.is_exhausted()
+            && !self.held_requests.budget.is_exhausted()
             && !self.feed.must_wait(work);
         let needs_voter = local_slot.needs_second_voter_for(work);
         let serves = self.may_serve(&env.context, slot_index);
@@ -43,7 +43,7 @@ impl Slots {
         if serves && can_run_now && !awaits_voter {
             self.execute(env, slot_index, work, requester);
         } else if self.local_slots[slot_index].accepts_requests() {
-            self.to_resume.insert(work.head.slot);
+            self.held_requests.mark(work.head.slot);
             if self.local_slots[slot_index].hold(work, requester) {
                 return;
             }
@@ -65,7 +65,8 @@ impl Slots {
         self.local_slots[slot_index].may_serve(context.now.moment, &context.members)
     }
 
-    fn redirect(
+    /// Answers with the best known route, and fences the later requests of the same requester.
+    pub(super) fn redirect(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -85,7 +86,7 @@ impl Slots {
     }
 
     /// Executes a request as the serving leader.
-    fn execute(
+    pub(super) fn execute(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -110,7 +111,7 @@ impl Slots {
             if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
                 reply = too_long::fit_into_frame(kind, &reply, resp3);
             }
-            self.turn_budget.spend(reply.len());
+            self.held_requests.budget.spend(reply.len());
             if let Some(version) = awaited {
                 self.pending_replies.push(
                     &mut self.local_slots[slot_index].pending_replies,
@@ -185,7 +186,7 @@ impl Slots {
             Execution { slot, body, oom_error, has_databases, spans: &mut spans, scripts }
                 .run(kind, keyspace, reply);
         });
-        self.turn_budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
+        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
         self.scratch.recycle_spans(spans);
         if kind == RequestKind::Sweep {
             self.limit_watches(slot_index);
@@ -200,14 +201,14 @@ impl Slots {
         slot_index: usize,
         text: &[u8],
         args: &Args<'_>,
-        terms: ScriptLimits,
+        limits: ScriptLimits,
         reply: &mut Reply<'_>,
     ) {
         let awaited = self.change(env, slot_index, |keyspace, scripts| {
-            scripts.run(text, args, terms, keyspace, reply);
+            scripts.run(text, args, limits, keyspace, reply);
         });
         debug_assert!(awaited.is_none(), "a fast-path script must not wait for replication");
-        self.turn_budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
+        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
     }
 
     /// Runs a script that declares no keys until it accesses one, and returns that key's slot. The
@@ -220,97 +221,13 @@ impl Slots {
         only_reads: bool,
         reply: &mut Reply<'_>,
     ) -> Option<Slot> {
-        let (mut empty_tables, terms) =
+        let (mut empty_tables, limits) =
             (Tables::new(), ScriptLimits { slot: None, only_reads, oom_error: None });
         let mut keyspace =
             Keyspace::new(&mut empty_tables, context.hasher, context.now.wall, Version::ZERO, None);
-        let slot = self.scripts.run(text, args, terms, &mut keyspace, reply);
-        self.turn_budget.spend_time(self.scripts.end_execution(&mut context.now.wall));
+        let slot = self.scripts.run(text, args, limits, &mut keyspace, reply);
+        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut context.now.wall));
         slot
-    }
-
-    /// Whether this turn has used up its reply budget.
-    pub(crate) fn is_turn_budget_exhausted(&self) -> bool {
-        self.turn_budget.is_exhausted()
-    }
-
-    /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
-    #[inline]
-    pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
-        self.turn_budget.reset();
-        if !self.to_resume.is_empty() {
-            self.resume_all_slots(env);
-        }
-    }
-
-    /// Whether held requests may be waiting only for the next turn.
-    pub(crate) fn has_more_work(&self) -> bool {
-        !self.to_resume.is_empty()
-            && (self.turn_budget.exhausted_at.is_some() || self.turn_budget.is_exhausted())
-    }
-
-    fn resume_all_slots(&mut self, env: &mut ShardEnv) {
-        let (mut to_resume, exhausted_at) =
-            (self.to_resume.take(), self.turn_budget.exhausted_at.take());
-        let first = to_resume.partition_point(|slot| Some(*slot) <= exhausted_at);
-        to_resume.rotate_left(first);
-        for slot in to_resume {
-            if self.turn_budget.is_exhausted() {
-                self.to_resume.insert(slot);
-            } else {
-                self.resume_slot(env, slot);
-                self.turn_budget.exhausted_at = self.turn_budget.is_exhausted().then_some(slot);
-            }
-        }
-        self.turn_budget.reset();
-    }
-
-    fn resume_slot(&mut self, env: &mut ShardEnv, slot: Slot) {
-        let slot_index = self.slot_index(slot);
-        let serves = self.may_serve(&env.context, slot_index);
-        if !serves && self.local_slots[slot_index].accepts_requests() {
-            self.to_resume.insert(slot);
-            while let Some(held) = self.local_slots[slot_index].take_overdue(env.context.now.moment)
-            {
-                env.refuse(held.requester, ClusterError::NotServed(slot));
-            }
-            return;
-        }
-        while self.resume_oldest(env, slot_index, serves) {
-            if self.turn_budget.is_exhausted() {
-                return self.to_resume.insert(slot);
-            }
-        }
-        self.local_slots[slot_index].free_idle_transition();
-    }
-
-    /// Executes or redirects the oldest held request of a slot. Returns false if none could
-    /// proceed.
-    fn resume_oldest(&mut self, env: &mut ShardEnv, slot_index: usize, serves: bool) -> bool {
-        if serves && self.must_oldest_wait(env, slot_index) {
-            self.to_resume.insert(self.slot_at(slot_index));
-            return false;
-        }
-        let Some(held) = self.local_slots[slot_index].take_held() else { return false };
-        if held.is_overdue(env.context.now.moment) {
-            env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
-        } else if serves {
-            self.execute(env, slot_index, &held.work(), held.requester);
-        } else {
-            self.redirect(env, slot_index, &held.work(), held.requester);
-        }
-        true
-    }
-
-    /// Whether the oldest held request of a slot must keep waiting, for the disk or a second voter.
-    fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
-        let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
-        let Some(work) = local_slot.first_held().filter(|work| work.head.deadline > now) else {
-            return false;
-        };
-        self.feed.must_wait(&work)
-            || local_slot.needs_second_voter_for(&work)
-                && self.request_second_voter(env, slot_index)
     }
 }
 
@@ -385,7 +302,7 @@ mod tests {
             LinkResponse::Reply(1, transaction),
         ] = &responses[..]
         else {
-            panic!("{} things said", responses.len())
+            panic!("{} responses", responses.len())
         };
         assert!(many.starts_with(b"-ERR the reply of 83886"), "{}", many.escape_ascii());
         let items: Vec<&[u8]> = value::array_items(transaction).unwrap().collect();

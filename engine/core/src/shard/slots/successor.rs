@@ -1,7 +1,7 @@
 //! A restarted node takes over the votes that were
 //! [reserved](piccolo_ring::group::placeholder_for) for it when it stopped.
 
-use piccolo_ring::group::{Effect, Group, is_placeholder, placeholder_for};
+use piccolo_ring::group::{Group, is_placeholder, placeholder_for};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_wal::position::SlotPosition;
@@ -87,23 +87,6 @@ impl Slots {
         let group = self.local_slots[slot_index].group.as_ref()?;
         let has_diverged = message.era == group.era() && group.has_diverged_from(config);
         has_diverged.then(|| self.local_slots[slot_index].table.len())
-    }
-
-    /// Creates the replica that will handle `message`, or returns the answer of a node without one.
-    pub(super) fn create_replica_for(
-        &self,
-        me: NodeId,
-        from: NodeId,
-        message: &SlotMessage,
-    ) -> Result<Group, Option<Box<Effect>>> {
-        let before = self.dropped_terms.get(&message.slot).copied();
-        let mut group = if self.once_held.contains(message.slot) {
-            Group::handle_without_replica(me, from, message, before)
-        } else {
-            Group::handle_never_held(me, from, message, before)
-        }?;
-        group.set_safeguards(self.safeguards);
-        Ok(group)
     }
 
     /// Whether this node holds nothing of a slot, and has evidence against the replica that

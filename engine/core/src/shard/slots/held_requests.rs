@@ -1,0 +1,162 @@
+//! Resumes the requests that slots hold, within a budget of reply bytes for each turn.
+//!
+//! A short command may have a long reply, whose size is unknown until it runs. Without the budget,
+//! the replies to many clients would all be in memory before the client memory budget saw the
+//! first.
+
+use std::time::Duration;
+
+use piccolo_schema::ids::Slot;
+use piccolo_store::slot_set::SlotSet;
+
+use super::Slots;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::error::ClusterError;
+
+/// Bytes of replies after which further requests wait: a few milliseconds of copying.
+const REPLY_BYTES_MAX: usize = 8 << 20;
+/// The cost of a microsecond of script time, in bytes. Requests wait after 8 ms of scripts.
+const BYTES_PER_SCRIPT_MICROSECOND: usize = 1 << 10;
+
+/// Which slots resume their held requests next. The requests are queued in the slots.
+#[derive(Debug, Default)]
+pub(super) struct HeldRequests {
+    /// Slots that may have held requests to resume.
+    to_resume: SlotSet,
+    pub(super) budget: TurnBudget,
+    /// The slot at which the budget last ran out. The slots after it go first next time.
+    exhausted_at: Option<Slot>,
+}
+
+impl HeldRequests {
+    /// Marks a slot whose held requests may be able to proceed.
+    #[inline]
+    pub(super) fn mark(&mut self, slot: Slot) {
+        self.to_resume.insert(slot);
+    }
+
+    /// Removes and returns the marked slots, in the order in which they resume.
+    fn take_marked(&mut self) -> Vec<Slot> {
+        let (mut marked, exhausted_at) = (self.to_resume.take(), self.exhausted_at.take());
+        let first = marked.partition_point(|slot| Some(*slot) <= exhausted_at);
+        marked.rotate_left(first);
+        marked
+    }
+}
+
+/// The budget spent since held requests were last resumed.
+#[derive(Debug, Default)]
+pub(super) struct TurnBudget {
+    spent_bytes: usize,
+}
+
+impl TurnBudget {
+    #[inline]
+    pub(super) fn spend_time(&mut self, time: Duration) {
+        self.spend(time.as_micros() as usize * BYTES_PER_SCRIPT_MICROSECOND);
+    }
+
+    #[inline]
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.spent_bytes += bytes;
+    }
+
+    #[inline]
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.spent_bytes > REPLY_BYTES_MAX
+    }
+
+    #[inline]
+    fn reset(&mut self) {
+        self.spent_bytes = 0;
+    }
+}
+
+impl Slots {
+    /// Whether this turn has used up its reply budget.
+    pub(crate) fn is_turn_budget_exhausted(&self) -> bool {
+        self.held_requests.budget.is_exhausted()
+    }
+
+    /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
+    #[inline]
+    pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
+        self.held_requests.budget.reset();
+        if !self.held_requests.to_resume.is_empty() {
+            self.resume_all_slots(env);
+        }
+    }
+
+    /// Whether held requests may be waiting only for the next turn.
+    pub(crate) fn has_more_work(&self) -> bool {
+        !self.held_requests.to_resume.is_empty()
+            && (self.held_requests.exhausted_at.is_some()
+                || self.held_requests.budget.is_exhausted())
+    }
+
+    fn resume_all_slots(&mut self, env: &mut ShardEnv) {
+        for slot in self.held_requests.take_marked() {
+            if self.held_requests.budget.is_exhausted() {
+                self.held_requests.mark(slot);
+            } else {
+                self.resume_slot(env, slot);
+                self.held_requests.exhausted_at =
+                    self.held_requests.budget.is_exhausted().then_some(slot);
+            }
+        }
+        self.held_requests.budget.reset();
+    }
+
+    fn resume_slot(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let slot_index = self.slot_index(slot);
+        let serves = self.may_serve(&env.context, slot_index);
+        if !serves && self.local_slots[slot_index].accepts_requests() {
+            self.held_requests.mark(slot);
+            while let Some(held) = self.local_slots[slot_index].take_overdue(env.context.now.moment)
+            {
+                env.refuse(held.requester, ClusterError::NotServed(slot));
+            }
+            return;
+        }
+        while self.resume_oldest(env, slot_index, serves) {
+            if self.held_requests.budget.is_exhausted() {
+                return self.held_requests.mark(slot);
+            }
+        }
+        self.local_slots[slot_index].free_idle_transition();
+    }
+
+    /// Executes or redirects the oldest held request of a slot. Returns false if none could
+    /// proceed.
+    pub(super) fn resume_oldest(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        serves: bool,
+    ) -> bool {
+        if serves && self.must_oldest_wait(env, slot_index) {
+            self.held_requests.mark(self.slot_at(slot_index));
+            return false;
+        }
+        let Some(held) = self.local_slots[slot_index].take_held() else { return false };
+        if held.is_overdue(env.context.now.moment) {
+            env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
+        } else if serves {
+            self.execute(env, slot_index, &held.work(), held.requester);
+        } else {
+            self.redirect(env, slot_index, &held.work(), held.requester);
+        }
+        true
+    }
+
+    /// Whether the oldest held request of a slot must keep waiting, for the disk or a second voter.
+    fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
+        let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
+        let Some(work) = local_slot.first_held().filter(|work| work.head.deadline > now) else {
+            return false;
+        };
+        self.feed.must_wait(&work)
+            || local_slot.needs_second_voter_for(&work)
+                && self.request_second_voter(env, slot_index)
+    }
+}

@@ -1,0 +1,25 @@
+//! Lazy free: dropped tables are freed a little in each turn, because freeing a large table at once
+//! can take seconds.
+
+use piccolo_store::Tables;
+
+/// Limit on the entries that one turn frees.
+const TURN_ENTRIES_MAX: usize = 2048;
+
+/// The dropped tables of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct LazyFree {
+    pub(super) tables: Vec<Tables>,
+}
+
+impl LazyFree {
+    /// Frees the next entries of a dropped table.
+    #[inline]
+    pub(crate) fn free_dropped_tables(&mut self) {
+        if let Some(table) = self.tables.last_mut()
+            && table.drop_step(TURN_ENTRIES_MAX)
+        {
+            self.tables.pop();
+        }
+    }
+}

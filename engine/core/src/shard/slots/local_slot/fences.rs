@@ -1,0 +1,71 @@
+//! Fences keep commands in order after a redirect: the requests that were already sent behind a
+//! redirected one are redirected too.
+
+use piccolo_schema::limits::ORDINARY_BYTES_MAX;
+use piccolo_schema::time::Moment;
+
+use crate::shard::mesh::work::{DEADLINE, Source, Work};
+
+/// The fences of one slot: at most one for each requesting shard.
+#[derive(Debug, Default)]
+pub(super) struct Fences(Vec<Fence>);
+
+/// Requests from `source` with a round below `round` are redirected.
+#[derive(Debug)]
+struct Fence {
+    source: Source,
+    round: u32,
+    raised: Moment,
+    /// Indexed by [`link_of`]: whether the link may still deliver requests that were sent after a
+    /// redirected one.
+    links: [bool; 2],
+}
+
+impl Fences {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a request was sent before its requester saw an earlier redirect, and so must be
+    /// redirected too. A request of a later round lifts the fence for its own link only, since it
+    /// may have overtaken older requests on the other link.
+    pub(super) fn check(&mut self, work: &Work<'_>) -> bool {
+        let source = work.head.source;
+        let Some(at) = self.0.iter().position(|fence| fence.source == source) else {
+            return false;
+        };
+        let fence = &mut self.0[at];
+        if work.head.fence < fence.round {
+            return true;
+        }
+        fence.links[link_of(work)] = false;
+        if fence.links == [false; 2] {
+            self.0.swap_remove(at);
+        }
+        false
+    }
+
+    /// Records that a request from this requester was redirected.
+    pub(super) fn raise(&mut self, work: &Work<'_>, now: Moment) {
+        let fences = &mut self.0;
+        let (source, round) = (work.head.source, work.head.fence.wrapping_add(1));
+        let at = fences.iter().position(|known| known.source == source).unwrap_or(fences.len());
+        if at == fences.len() {
+            fences.push(Fence { source, round, raised: now, links: [false; 2] });
+        }
+        let fence = &mut fences[at];
+        (fence.round, fence.raised) = (fence.round.max(round), now);
+        fence.links[link_of(work)] = true;
+    }
+
+    /// Removes fences so old that every request sent before them has timed out.
+    pub(super) fn remove_expired(&mut self, now: Moment) {
+        self.0.retain(|fence| now.since(fence.raised) < 4 * DEADLINE);
+    }
+}
+
+/// Which of a peer's two links carries this request: 0 for the ordinary link, 1 for the bulk link.
+fn link_of(work: &Work<'_>) -> usize {
+    usize::from(work.body.len() > ORDINARY_BYTES_MAX)
+}

@@ -1,0 +1,70 @@
+//! The requests that a slot holds until its leader is known, or for a later turn.
+
+use std::collections::VecDeque;
+
+use piccolo_schema::time::Moment;
+
+use crate::shard::mesh::work::{Requester, Work, WorkHeader};
+
+/// Limit on the bytes of requests that a slot holds. A single request may exceed it; further
+/// requests are refused.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// A request that waits in its slot.
+#[derive(Debug)]
+pub(crate) struct HeldRequest {
+    head: WorkHeader,
+    body: Vec<u8>,
+    pub(crate) requester: Requester,
+}
+
+impl HeldRequest {
+    /// Whether its deadline has passed, so that the requester no longer waits for it.
+    pub(crate) fn is_overdue(&self, now: Moment) -> bool {
+        self.head.deadline <= now
+    }
+
+    pub(crate) fn work(&self) -> Work<'_> {
+        Work { head: self.head, body: &self.body }
+    }
+}
+
+/// The held requests of one slot, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct RequestQueue {
+    requests: VecDeque<HeldRequest>,
+    bytes: usize,
+}
+
+impl RequestQueue {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// Appends a request. Returns false if the queue is full.
+    pub(super) fn push(&mut self, work: &Work<'_>, requester: Requester) -> bool {
+        if !self.is_empty() && self.bytes + work.body.len() > HELD_BYTES_MAX {
+            return false;
+        }
+        self.bytes += work.body.len();
+        let request = HeldRequest { head: work.head, body: work.body.to_vec(), requester };
+        self.requests.push_back(request);
+        true
+    }
+
+    pub(super) fn first(&self) -> Option<&HeldRequest> {
+        self.requests.front()
+    }
+
+    pub(super) fn pop(&mut self) -> Option<HeldRequest> {
+        let request = self.requests.pop_front()?;
+        self.bytes -= request.body.len();
+        Some(request)
+    }
+
+    /// Bytes of the requests whose deadline has passed.
+    pub(super) fn overdue_bytes(&self, now: Moment) -> usize {
+        self.requests.iter().filter(|held| held.is_overdue(now)).map(|held| held.body.len()).sum()
+    }
+}
