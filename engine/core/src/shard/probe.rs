@@ -129,16 +129,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::shard::testing::{connect, leader};
+    use crate::shard::testing::{connect, leader, wait};
     use crate::shard::turn::TICK_INTERVAL;
     use crate::shard::{Shard, task};
-
-    fn wait(shard: &mut Shard, millis: u64) {
-        let (moment, wall) =
-            (shard.env.context.now.moment, UnixMillis(shard.env.context.now.wall.0 + millis));
-        shard.set_now(Now { moment: moment + Duration::from_millis(millis), wall });
-        shard.turn();
-    }
 
     fn finish(shard: &mut Shard) {
         while shard.deadline() <= shard.env.context.now.moment {
@@ -170,12 +163,12 @@ mod tests {
                     _ => Vec::new(),
                 };
                 shard.received(client, &commands);
-                wait(&mut shard, count as u64 / 20);
+                wait(&mut shard, Duration::from_millis(count as u64 / 20));
                 prop_assert!(shard.probe().is_tally_correct());
             }
             finish(&mut shard);
             for _ in 0..20 {
-                wait(&mut shard, TICK_INTERVAL.as_millis() as u64);
+                wait(&mut shard, TICK_INTERVAL);
                 finish(&mut shard);
             }
             shard.received(client, &task::command(&[b"DEL", b"{0}0", b"{1}0", b"{2}0"]));

@@ -1,6 +1,7 @@
 //! Fixtures and helpers for the tests of this module.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_schema::arena::Arena;
 use piccolo_schema::database::Database;
@@ -8,7 +9,7 @@ use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::{Item, Offer, Outcome, RequestKind, read};
-use piccolo_schema::time::{Moment, Now};
+use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 use crate::shard::Shard;
 use crate::shard::clients::session::ListenerKind;
@@ -108,23 +109,8 @@ pub(super) fn link_responses(shard: &mut Shard, link: ConnectionId) -> Vec<LinkR
         }
         let mut unread = &output[..];
         while let Some(bytes) = frame_bytes(unread).unwrap() {
-            read(&unread[..bytes], &mut Arena::default(), |item| match item {
-                Item::Reply(id, Outcome::Done(reply)) => {
-responses.push(LinkResponse::Reply(id, reply.to_vec()));
-}
-                Item::Part(id, part) => {
-                    let has_same_id = |it: &&mut LinkResponse| {
-matches!(it, LinkResponse::Reply(of, _) if *of == id)
-};
-                    match responses.iter_mut().find(has_same_id) {
-                        Some(LinkResponse::Reply(_, bytes)) => bytes.extend_from_slice(part),
-                        _ => responses.push(LinkResponse::Reply(id, part.to_vec())),
-                    }
-                }
-                Item::Offer(Offer { id, bytes }) => {
-responses.push(LinkResponse::Offer(id, bytes as usize));
-}
-                other => panic!("{other:?}"),
+            read(&unread[..bytes], &mut Arena::default(), |item| {
+                add_response(&mut responses, &item);
             })
             .unwrap();
             unread = &unread[bytes..];
@@ -133,11 +119,38 @@ responses.push(LinkResponse::Offer(id, bytes as usize));
     }
 }
 
+/// Appends a response. The parts of a long reply are joined.
+fn add_response(responses: &mut Vec<LinkResponse>, item: &Item<'_>) {
+    match *item {
+        Item::Reply(id, Outcome::Done(reply)) => {
+            responses.push(LinkResponse::Reply(id, reply.to_vec()));
+        }
+        Item::Part(id, part) => {
+            let has_same_id =
+                |it: &&mut LinkResponse| matches!(it, LinkResponse::Reply(of, _) if *of == id);
+            match responses.iter_mut().find(has_same_id) {
+                Some(LinkResponse::Reply(_, bytes)) => bytes.extend_from_slice(part),
+                _ => responses.push(LinkResponse::Reply(id, part.to_vec())),
+            }
+        }
+        Item::Offer(Offer { id, bytes }) => responses.push(LinkResponse::Offer(id, bytes as usize)),
+        _ => panic!("{item:?}"),
+    }
+}
+
 /// The only shard of a node. It leads every slot and is empty.
 pub(super) fn leader(now: Now) -> Shard {
     let mut shard = single_shard(NodeId(1), now);
     shard.control(Control::Enter { cluster: ClusterId(7), create: true });
     shard
+}
+
+/// Advances both clocks, and runs one turn.
+pub(super) fn wait(shard: &mut Shard, time: Duration) {
+    let Now { moment, wall } = shard.env.context.now;
+    let wall = UnixMillis(wall.0 + time.as_millis() as u64);
+    shard.set_now(Now { moment: moment + time, wall });
+    shard.turn();
 }
 
 /// The number of key lookups so far.
@@ -153,8 +166,8 @@ pub(super) fn connect(shard: &mut Shard) -> ConnectionId {
 
 /// Returns `count` distinct connection ids.
 pub(super) fn connection_ids(count: usize) -> Vec<ConnectionId> {
-    let mut streams = ConnectionTable::new(RemoteKind::Client);
-    (0..count).map(|_| streams.open(|_| ())).collect()
+    let mut connections = ConnectionTable::new(RemoteKind::Client);
+    (0..count).map(|_| connections.open(|_| ())).collect()
 }
 
 /// Changes a setting in this shard only.

@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
     use crate::shard::Shard;
-    use crate::shard::testing::leader;
+    use crate::shard::testing::{leader, wait};
     use crate::shard::turn::TICK_INTERVAL;
 
     /// A shard that has already counted its slots.
@@ -108,12 +108,6 @@ mod tests {
             let key = keyspace.key(key.as_bytes());
             keyspace.put(key, b"v", Some(expires_at));
         });
-    }
-
-    fn wait(shard: &mut Shard, time: Duration) {
-        let wall = UnixMillis(shard.env.context.now.wall.0 + time.as_millis() as u64);
-        shard.set_now(Now { moment: shard.env.context.now.moment + time, wall });
-        shard.turn();
     }
 
     /// Runs the turns that are due immediately, and returns their number.
@@ -164,10 +158,7 @@ mod tests {
         let mut shard = shard();
         put(&mut shard, "later", 60_000);
         wait(&mut shard, TICK_INTERVAL);
-        assert!(
-            shard.maintenance.expiry.idle.is_some(),
-            "nothing has to be looked at for a minute"
-        );
+        assert!(shard.maintenance.expiry.idle.is_some(), "no sweep is needed for a minute");
         put(&mut shard, "soon", 100);
         wait(&mut shard, Duration::from_millis(100));
         assert_eq!(shard.env.context.counters.tally.led(), 1);

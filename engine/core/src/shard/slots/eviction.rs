@@ -8,23 +8,27 @@
 //! pace](balance).
 
 mod balance;
+mod clock;
 mod out_of_memory;
 
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::database::Database;
 use piccolo_schema::features::EVICTS_FOR_FOLLOWERS;
 use piccolo_schema::time::Moment;
-use piccolo_store::{ClockHand, Policy, Victims};
+use piccolo_store::Victims;
 
+use super::Slots;
 use super::local_slot::LocalSlot;
 use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::context::settings::Setting;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::shard_request::ShardRequest;
+use clock::{ClockScan, table_of};
 
-/// Skipping this many slots without candidates costs as much as visiting one entry.
-const SKIPPED_SLOTS_PER_VISIT: usize = 8;
+/// Entries that one eviction step visits: about a millisecond, if all are evicted.
+const STEP_VISITS_MAX: usize = 2048;
 
 /// Eviction starts below the limit, by the limit divided by this.
 const MARGIN_DIVISOR: usize = 64;
@@ -32,10 +36,6 @@ const MARGIN_DIVISOR: usize = 64;
 /// Above the limit by more than the limit divided by this, any shard that is written to evicts at
 /// once.
 const URGENT_DIVISOR: usize = 16;
-
-/// Rounds of the clock hand without a victim after which one round ignores use counts. A round
-/// takes one of at most three uses, so by then every remaining entry is used in every round.
-const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
 
 /// A node that was full counts as full until it is down to this percentage of its limit.
 pub(crate) const RELIEVED_PERCENT: u64 = 98;
@@ -49,14 +49,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A shard's eviction state.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
-    clock_hand: ClockHand,
-    /// The slot that the clock hand is at, and the lowest database in it that the hand has not
-    /// passed.
-    slot_index: usize,
-    database: u8,
-    /// The number of slots passed since the last victim, and what they contained.
-    slots_since_victim: usize,
-    seen: Seen,
+    clock: ClockScan,
     /// Completed rounds of the clock hand, for [`balance`].
     rounds: u64,
     /// The last search saw entries but none was evictable, so commands that need memory are
@@ -66,9 +59,9 @@ pub(crate) struct Eviction {
     exhausted_at: Option<usize>,
     /// The size of this shard when it last asked its siblings to evict.
     woke_siblings_at_bytes: usize,
-    pub(super) victims: Victims,
+    victims: Victims,
     /// When to search again, after a search that found nothing.
-    pub(super) retry_at: Option<Moment>,
+    retry_at: Option<Moment>,
     /// The limit, or the node's lowest size since the limit was set if that is higher. Excess is
     /// measured from here, so that lowering the limit refuses no commands.
     excess_baseline: Option<usize>,
@@ -81,13 +74,49 @@ pub(crate) struct Eviction {
     pub(crate) has_more_work: bool,
 }
 
-/// What the clock hand has passed since its last victim.
-#[derive(Clone, Copy, Debug, Default)]
-struct Seen {
-    /// Entries whose eviction would free memory on a node that is short of it.
-    entries: bool,
-    /// Entries among them that the policy may evict.
-    candidates: bool,
+impl Slots {
+    /// Runs background eviction for up to about a millisecond.
+    pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
+        let bytes = self.eviction.bytes_to_evict(&env.context);
+        self.eviction.retry_if_grown(&env.context);
+        self.eviction.retry_at.take_if(|retry_at| *retry_at <= env.context.now.moment);
+        self.eviction.has_more_work = self.eviction.retry_at.is_none()
+            && bytes > 0
+            && self.evict(env, bytes, STEP_VISITS_MAX) < bytes
+            && self.eviction.retry_at.is_none();
+        if env.context.shards > 1 && self.eviction.publish(&env.context) {
+            env.mesh.broadcast(&ShardRequest::Evict);
+        }
+    }
+
+    /// Evicts about `bytes` bytes of entries as changes of their slots, visiting at most `visits`
+    /// entries. Returns the size of the victims.
+    fn evict(&mut self, env: &mut ShardEnv, bytes: usize, visits: usize) -> usize {
+        let mut victims = std::mem::take(&mut self.eviction.victims);
+        self.eviction.find_victims(
+            &env.context,
+            &mut self.local_slots,
+            bytes,
+            visits,
+            &mut victims,
+        );
+        for (number, found) in victims.by_table() {
+            let (slot_index, database) = table_of(number);
+            if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.serves()) {
+                let mut evicted = 0;
+                let policy = env.context.memory.policy;
+                self.change(env, slot_index, |keyspace, _| {
+                    keyspace.select(database);
+                    evicted = keyspace.evict(policy, found);
+                });
+                env.context.counters.evicted += evicted as u64;
+            }
+        }
+        let freed = victims.bytes;
+        victims.clear();
+        self.eviction.victims = victims;
+        freed
+    }
 }
 
 impl Eviction {
@@ -103,18 +132,18 @@ impl Eviction {
     }
 
     /// Whether the node exceeds its limit by more than the margin.
-    pub(super) fn is_far_above_limit(&mut self, context: &Context) -> bool {
+    fn is_far_above_limit(&mut self, context: &Context) -> bool {
         self.excess(context) > context.memory.limit() / MARGIN_DIVISOR
     }
 
     /// Whether the node is so far above its limit that eviction waits for no sibling and no later
     /// turn.
-    pub(super) fn is_urgent(&mut self, context: &Context) -> bool {
+    fn is_urgent(&mut self, context: &Context) -> bool {
         self.excess(context) > context.memory.limit() / URGENT_DIVISOR
     }
 
     /// Bytes by which the node exceeds its limit, not counting the excess from lowering the limit.
-    pub(super) fn excess(&mut self, context: &Context) -> usize {
+    fn excess(&mut self, context: &Context) -> usize {
         let bytes = context.node_bytes();
         let excess_baseline =
             self.excess_baseline.map_or(bytes, |excess_baseline| excess_baseline.min(bytes));
@@ -124,14 +153,14 @@ impl Eviction {
     }
 
     /// Whether the last search found nothing to evict, and nothing was added since.
-    pub(super) fn is_exhausted(&self, context: &Context) -> bool {
+    fn is_exhausted(&self, context: &Context) -> bool {
         self.exhausted_at
             .is_some_and(|at| growth_above(context.counters.tally.grown_bytes(), at) == 0)
     }
 
     /// Ends the delay after a failed search if a node is full and entries were added since, which
     /// may be evictable.
-    pub(super) fn retry_if_grown(&mut self, context: &Context) {
+    fn retry_if_grown(&mut self, context: &Context) {
         let has_grown = self.exhausted_at.is_some() && !self.is_exhausted(context);
         if has_grown && (context.is_full() || !context.members.full.is_empty()) {
             self.restart_search();
@@ -139,14 +168,14 @@ impl Eviction {
     }
 
     /// Whether this shard leaves eviction to siblings whose clock hands are behind its own.
-    pub(super) fn waits_for_siblings(&mut self, context: &Context) -> bool {
+    fn waits_for_siblings(&mut self, context: &Context) -> bool {
         let Some(rounds_max) = balance::rounds_max(context) else { return false };
         self.rounds = self.rounds.min(rounds_max);
         self.rounds == rounds_max && context.members.full.is_empty() && !self.is_urgent(context)
     }
 
     /// Publishes the clock hand's progress. Returns whether the siblings must be woken to evict.
-    pub(super) fn publish(&mut self, context: &Context) -> bool {
+    fn publish(&mut self, context: &Context) -> bool {
         let is_exhausted = self.is_exhausted(context);
         context.published().eviction_rounds.set(self.rounds);
         context.published().eviction_exhausted.set(is_exhausted.into());
@@ -164,7 +193,7 @@ impl Eviction {
     }
 
     /// The number of bytes to evict from the slots that this shard leads.
-    pub(super) fn bytes_to_evict(&mut self, context: &Context) -> usize {
+    fn bytes_to_evict(&mut self, context: &Context) -> usize {
         let (eviction_threshold, limit) = (eviction_threshold(context), context.memory.limit());
         let (tally, grown) = (&context.counters.tally, context.counters.tally.grown_bytes());
         let bytes =
@@ -178,7 +207,7 @@ impl Eviction {
             self.growth_threshold = None;
             if bytes <= limit {
                 // The siblings find victims, so this shard need not evict entries that are in use.
-                self.slots_since_victim = 0;
+                self.clock.respect_uses();
             }
             return 0;
         }
@@ -205,6 +234,19 @@ impl Eviction {
             self.share_due = context.now.moment + SHARE_INTERVAL;
         }
         self.growth_threshold.map_or(0, |growth_threshold| growth_above(grown, growth_threshold))
+    }
+
+    /// Bytes to evict before executing a command that still lacks memory for `uncovered` bytes.
+    fn bytes_due(&mut self, context: &Context, uncovered: usize) -> usize {
+        if self.retry_at.is_some() || self.waits_for_siblings(context) {
+            0
+        } else if !context.memory.policy.is_volatile() {
+            if self.is_urgent(context) { uncovered } else { 0 }
+        } else if self.is_far_above_limit(context) {
+            uncovered.max(self.excess(context).saturating_sub(context.memory.limit() / 2))
+        } else {
+            0
+        }
     }
 
     /// Handles new memory usage of other nodes: slots led here with a replica on a full node evict
@@ -237,7 +279,7 @@ impl Eviction {
     }
 
     /// Collects victims of about `bytes` bytes in total, visiting at most `visits` entries.
-    pub(super) fn find_victims(
+    fn find_victims(
         &mut self,
         context: &Context,
         local_slots: &mut [LocalSlot],
@@ -247,43 +289,15 @@ impl Eviction {
     ) {
         let mut skipped = 0_usize;
         while visits > 0 && victims.bytes < bytes {
-            let (slot_index, before) = (self.slot_index, victims.bytes);
-            let frees_needed_memory = frees_needed_memory(context, &local_slots[slot_index]);
-            let candidates = frees_needed_memory
-                && has_candidates(context.memory.policy, &local_slots[slot_index]);
-            self.seen.entries |= frees_needed_memory;
-            self.seen.candidates |= candidates;
-            let passed = if candidates {
-                let ignores_uses =
-                    self.slots_since_victim >= ROUNDS_WITHOUT_VICTIM_MAX * local_slots.len();
-                let policy = context.memory.policy;
-                let policy = if ignores_uses { policy.ignoring_uses() } else { policy };
-                self.scan_slot(
-                    context,
-                    policy,
-                    &mut local_slots[slot_index],
-                    (&mut visits, bytes),
-                    victims,
-                )
-            } else {
-                self.clock_hand.skip();
-                skipped += 1;
-                visits -= usize::from(skipped.is_multiple_of(SKIPPED_SLOTS_PER_VISIT));
-                true
-            };
-            if passed {
-                self.slot_index =
-                    if slot_index + 1 < local_slots.len() { slot_index + 1 } else { 0 };
-                self.database = 0;
-                self.slots_since_victim += 1;
-            }
-            if passed && self.slots_since_victim.is_multiple_of(local_slots.len()) {
-                self.clock_hand.finish_sample(victims);
-            }
+            let before = victims.bytes;
+            let is_needed = frees_needed_memory(context, &local_slots[self.clock.slot_index()]);
+            let limits = (&mut visits, bytes);
+            let passed =
+                self.clock.advance(context, local_slots, is_needed, limits, &mut skipped, victims);
             if victims.bytes > before {
                 self.restart_search();
-            } else if self.has_search_failed(local_slots.len()) {
-                let has_entries = self.seen.entries;
+            } else if self.clock.has_failed(local_slots.len()) {
+                let has_entries = self.clock.has_seen_entries();
                 self.restart_search();
                 (self.has_nothing_evictable, self.exhausted_at) =
                     (has_entries, Some(context.counters.tally.grown_bytes()));
@@ -292,7 +306,7 @@ impl Eviction {
                 self.retry_at = Some(context.now.moment + RETRY_DELAY);
                 visits = 0;
             }
-            if passed && self.slot_index == 0 {
+            if passed && self.clock.slot_index() == 0 {
                 self.rounds += 1;
                 if self.waits_for_siblings(context) {
                     break;
@@ -301,37 +315,10 @@ impl Eviction {
         }
     }
 
-    /// Advances the clock hand within its slot. Returns whether it has passed all evictable tables.
-    fn scan_slot(
-        &mut self,
-        context: &Context,
-        policy: Policy,
-        local_slot: &mut LocalSlot,
-        limits: (&mut usize, usize),
-        victims: &mut Victims,
-    ) -> bool {
-        let next = |local_slot: &LocalSlot, from| {
-            local_slot.table.next_from(from).filter(|next| next.is_cache())
-        };
-        let Some(database) = next(local_slot, self.database) else { return true };
-        let number = self.slot_index * Database::COUNT + usize::from(database.number());
-        let passed = local_slot.table.change_uncounted(database, |table| {
-            self.clock_hand.advance(policy, &context.hasher, (number, table), limits, victims)
-        });
-        self.database = database.number() + u8::from(passed);
-        passed && next(local_slot, self.database).is_none()
-    }
-
     /// Restarts the search for victims.
-    pub(super) fn restart_search(&mut self) {
-        (self.slots_since_victim, self.seen) = (0, Seen::default());
+    fn restart_search(&mut self) {
+        self.clock.restart();
         (self.has_nothing_evictable, self.exhausted_at, self.retry_at) = (false, None, None);
-    }
-
-    /// Whether the search has visited everything without a victim. Each round takes only one use.
-    fn has_search_failed(&self, slot_count: usize) -> bool {
-        let rounds = if self.seen.candidates { ROUNDS_WITHOUT_VICTIM_MAX + 1 } else { 1 };
-        self.slots_since_victim >= rounds * slot_count
     }
 
     /// Lowers the threshold so that `bytes` are evicted, unless more are already due.
@@ -341,11 +328,6 @@ impl Eviction {
             .map_or(0, |growth_threshold| growth_above(grown, growth_threshold));
         self.growth_threshold = Some(grown.wrapping_sub(bytes.max(left)));
     }
-}
-
-/// Decodes the table number of a victim into a slot index and a database.
-pub(super) fn table_of(number: usize) -> (usize, Database) {
-    (number / Database::COUNT, Database::new(number % Database::COUNT).unwrap_or_default())
 }
 
 /// Bytes by which the wrapping counter `grown` exceeds `growth_threshold`.
@@ -381,12 +363,6 @@ fn frees_needed_memory(context: &Context, local_slot: &LocalSlot) -> bool {
     let is_short_here = context.node_bytes() > eviction_threshold(context);
     let group = local_slot.group.as_ref().filter(|_| !local_slot.table.is_empty());
     group.is_some_and(|group| group.serves() && (is_short_here || has_full_voter(group)))
-}
-
-/// Whether a slot may contain entries that the policy can evict.
-fn has_candidates(policy: Policy, local_slot: &LocalSlot) -> bool {
-    let mut caches = local_slot.table.iter().filter(|(database, _)| database.is_cache());
-    caches.any(|(_, table)| !policy.is_volatile() || table.first_expiry().is_some())
 }
 
 /// The node size in bytes above which eviction starts.

@@ -11,17 +11,13 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_store::Policy;
 
-use super::{balance, table_of};
+use super::{STEP_VISITS_MAX, balance};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::{Queued, with_args};
 use crate::stats::counters::SharedCounters;
-
-/// Entries that one eviction step visits: about a millisecond, if all are evicted.
-pub(super) const STEP_VISITS_MAX: usize = 2048;
 
 /// Entries that eviction visits before a command that finds the node full.
 pub(super) const COMMAND_VISITS_MAX: usize = 256;
@@ -44,20 +40,6 @@ const LED_ELSEWHERE: &str = "OOM command not allowed when used memory > 'maxmemo
      or check that every node has this maxmemory-policy";
 
 impl Slots {
-    /// Runs background eviction for up to about a millisecond.
-    pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
-        let bytes = self.eviction.bytes_to_evict(&env.context);
-        self.eviction.retry_if_grown(&env.context);
-        self.eviction.retry_at.take_if(|retry_at| *retry_at <= env.context.now.moment);
-        self.eviction.has_more_work = self.eviction.retry_at.is_none()
-            && bytes > 0
-            && self.evict(env, bytes, STEP_VISITS_MAX) < bytes
-            && self.eviction.retry_at.is_none();
-        if env.context.shards > 1 && self.eviction.publish(&env.context) {
-            env.mesh.broadcast(&ShardRequest::Evict);
-        }
-    }
-
     /// The OOM error for commands that need memory in the slot at `slot_index`, if any. With
     /// eviction, this first frees twice the request's `bytes`. It then refuses only if nothing is
     /// evictable, or if the request could never fit and all other entries would be evicted in vain.
@@ -127,52 +109,10 @@ impl Slots {
         // A short command can create a long value, few entries may be evictable, or those may be
         // used between two steps. Memory would then keep growing during the search for victims.
         let mut freed = self.evict(env, bytes_to_evict, STEP_VISITS_MAX);
-        while let wanted @ 1.. = self.bytes_due(&env.context, bytes.saturating_sub(freed)) {
+        while let wanted @ 1.. = self.eviction.bytes_due(&env.context, bytes.saturating_sub(freed))
+        {
             freed += self.evict(env, wanted, STEP_VISITS_MAX);
         }
-    }
-
-    /// Bytes to evict before executing a command that still lacks memory for `uncovered` bytes.
-    fn bytes_due(&mut self, context: &Context, uncovered: usize) -> usize {
-        let eviction = &mut self.eviction;
-        if eviction.retry_at.is_some() || eviction.waits_for_siblings(context) {
-            0
-        } else if !context.memory.policy.is_volatile() {
-            if eviction.is_urgent(context) { uncovered } else { 0 }
-        } else if eviction.is_far_above_limit(context) {
-            uncovered.max(eviction.excess(context).saturating_sub(context.memory.limit() / 2))
-        } else {
-            0
-        }
-    }
-
-    /// Evicts about `bytes` bytes of entries as changes of their slots, visiting at most `visits`
-    /// entries. Returns the size of the victims.
-    fn evict(&mut self, env: &mut ShardEnv, bytes: usize, visits: usize) -> usize {
-        let mut victims = std::mem::take(&mut self.eviction.victims);
-        self.eviction.find_victims(
-            &env.context,
-            &mut self.local_slots,
-            bytes,
-            visits,
-            &mut victims,
-        );
-        for (number, found) in victims.by_table() {
-            let (slot_index, database) = table_of(number);
-            if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.serves()) {
-                let mut evicted = 0;
-                let policy = env.context.memory.policy;
-                self.change(env, slot_index, |keyspace, _| {
-                    keyspace.select(database);
-                    evicted = keyspace.evict(policy, found);
-                });
-                env.context.counters.evicted += evicted as u64;
-            }
-        }
-        let freed = victims.bytes;
-        victims.clear();
-        self.eviction.victims = victims;
-        freed
     }
 
     /// Whether the slot at `slot_index` must not grow, because this node or another voter is full.

@@ -1,10 +1,13 @@
+//! Eviction in a shard that leads every slot.
+
 use piccolo_schema::time::{Now, UnixMillis};
+use piccolo_store::Policy;
 
 use super::*;
 
 use crate::shard::context::control::Control;
-use crate::shard::slots::eviction::out_of_memory::{COMMAND_VISITS_MAX, STEP_VISITS_MAX};
-use crate::shard::testing::{configure, connect, leader};
+use crate::shard::slots::eviction::out_of_memory::COMMAND_VISITS_MAX;
+use crate::shard::testing::{configure, connect, leader, wait};
 use crate::shard::transport::ConnectionId;
 use crate::shard::turn::TICK_INTERVAL;
 use crate::shard::{Shard, task};
@@ -26,13 +29,6 @@ fn send_command(shard: &mut Shard, client: ConnectionId, command: &[&[u8]]) -> V
     let output = shard.output(client).to_vec();
     shard.sent(client, output.len());
     output
-}
-
-fn wait(shard: &mut Shard) {
-    let Now { moment, wall } = shard.env.context.now;
-    let wall = UnixMillis(wall.0 + TICK_INTERVAL.as_millis() as u64);
-    shard.set_now(Now { moment: moment + TICK_INTERVAL, wall });
-    shard.turn();
 }
 
 fn bytes(shard: &Shard) -> usize {
@@ -106,7 +102,7 @@ fn writes_are_refused_until_an_entry_becomes_evictable() {
     for number in 0..9000_u32 {
         send_command(&mut shard, client, &[b"EXPIRE", &number.to_be_bytes(), b"9999"]);
     }
-    (0..20).for_each(|_| wait(&mut shard));
+    (0..20).for_each(|_| wait(&mut shard, TICK_INTERVAL));
     assert_eq!(send_command(&mut shard, client, &[b"SET", b"k", b"v"]), b"+OK\r\n");
 }
 
@@ -141,10 +137,10 @@ fn a_value_that_never_fits_evicts_nothing() {
     }
     let output = send_command(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT + 1]]);
     assert!(output.starts_with(b"-OOM this write exceeds"), "{}", output.escape_ascii());
-    wait(&mut shard);
+    wait(&mut shard, TICK_INTERVAL);
     let grow = [&b"SETRANGE"[..], b"k", b"4194305", b"x"];
     assert!(send_command(&mut shard, client, &grow).starts_with(b"-ERR string exceeds"));
-    wait(&mut shard);
+    wait(&mut shard, TICK_INTERVAL);
     assert_eq!(send_command(&mut shard, client, &[b"DBSIZE"]), b":1000\r\n");
     assert_eq!(
         send_command(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT / 2]]),
@@ -228,7 +224,7 @@ fn nothing_is_refused_once_memory_is_free_again() {
     }
     assert!(shard.slots.eviction.has_nothing_evictable);
     send_command(&mut shard, client, &[b"FLUSHALL"]);
-    wait(&mut shard);
+    wait(&mut shard, TICK_INTERVAL);
     for number in 0..60_000_u32 {
         let set = [b"SET", &number.to_be_bytes()[..], &[b'x'; 100], b"EX", b"9999"];
         assert_eq!(send_command(&mut shard, client, &set), b"+OK\r\n", "{number}");
@@ -254,7 +250,7 @@ fn a_key_that_lost_its_ttl_is_not_evicted() {
         send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
     }
     assert_eq!(shard.env.context.counters.evicted, evicted);
-    assert_eq!(shard.env.context.counters.lookups.hits, 0, "nobody has read");
+    assert_eq!(shard.env.context.counters.lookups.hits, 0, "eviction counts no lookups");
 }
 
 /// A shard that is full of small entries with a TTL.
@@ -286,7 +282,7 @@ fn a_long_value_is_not_evicted_to_make_room_for_itself() {
     for key in [b"a", b"b", b"c"] {
         let (mut shard, client) = full(Policy::AllLru);
         send_command(&mut shard, client, &[b"SET", key, &vec![b'x'; LIMIT / 4 * 3]]);
-        (0..20).for_each(|_| wait(&mut shard));
+        (0..20).for_each(|_| wait(&mut shard, TICK_INTERVAL));
         assert_eq!(send_command(&mut shard, client, &[b"EXISTS", key]), b":1\r\n");
     }
 }

@@ -1,0 +1,135 @@
+//! The CLOCK scan: moves the clock hand through the slots and databases of a shard, and collects
+//! victims.
+
+use piccolo_schema::database::Database;
+use piccolo_store::{ClockHand, Policy, Victims};
+
+use crate::shard::context::Context;
+use crate::shard::slots::local_slot::LocalSlot;
+
+/// Skipping this many slots without candidates costs as much as visiting one entry.
+const SKIPPED_SLOTS_PER_VISIT: usize = 8;
+
+/// Rounds of the clock hand without a victim after which one round ignores use counts. A round
+/// takes one of at most three uses, so by then every remaining entry is used in every round.
+const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
+
+/// The position of a shard's clock hand, and what the hand has passed since its last victim.
+#[derive(Debug, Default)]
+pub(super) struct ClockScan {
+    hand: ClockHand,
+    /// The slot that the hand is at, and the lowest database in it that the hand has not passed.
+    slot_index: usize,
+    database: u8,
+    /// The number of slots passed since the last victim, and what they contained.
+    slots_since_victim: usize,
+    seen: Seen,
+}
+
+/// What the clock hand has passed since its last victim.
+#[derive(Clone, Copy, Debug, Default)]
+struct Seen {
+    /// Entries whose eviction would free memory on a node that is short of it.
+    entries: bool,
+    /// Entries among them that the policy may evict.
+    candidates: bool,
+}
+
+impl ClockScan {
+    /// The slot that the hand is at.
+    pub(super) fn slot_index(&self) -> usize {
+        self.slot_index
+    }
+
+    /// Scans or skips the slot that the hand is at. Returns whether the hand has passed it.
+    ///
+    /// `frees_needed_memory` is whether evicting in that slot is of any use. The scan stops when
+    /// `visits` are used up or the victims have `bytes` bytes. `skipped` counts the skipped slots.
+    pub(super) fn advance(
+        &mut self,
+        context: &Context,
+        local_slots: &mut [LocalSlot],
+        frees_needed_memory: bool,
+        (visits, bytes): (&mut usize, usize),
+        skipped: &mut usize,
+        victims: &mut Victims,
+    ) -> bool {
+        let (slot_index, policy) = (self.slot_index, context.memory.policy);
+        let candidates = frees_needed_memory && has_candidates(policy, &local_slots[slot_index]);
+        self.seen.entries |= frees_needed_memory;
+        self.seen.candidates |= candidates;
+        let passed = if candidates {
+            let ignores_uses =
+                self.slots_since_victim >= ROUNDS_WITHOUT_VICTIM_MAX * local_slots.len();
+            let policy = if ignores_uses { policy.ignoring_uses() } else { policy };
+            self.scan_slot(context, policy, &mut local_slots[slot_index], (visits, bytes), victims)
+        } else {
+            self.hand.skip();
+            *skipped += 1;
+            *visits -= usize::from(skipped.is_multiple_of(SKIPPED_SLOTS_PER_VISIT));
+            true
+        };
+        if passed {
+            self.slot_index = if slot_index + 1 < local_slots.len() { slot_index + 1 } else { 0 };
+            self.database = 0;
+            self.slots_since_victim += 1;
+        }
+        if passed && self.slots_since_victim.is_multiple_of(local_slots.len()) {
+            self.hand.finish_sample(victims);
+        }
+        passed
+    }
+
+    /// Advances the clock hand within its slot. Returns whether it has passed all evictable tables.
+    fn scan_slot(
+        &mut self,
+        context: &Context,
+        policy: Policy,
+        local_slot: &mut LocalSlot,
+        limits: (&mut usize, usize),
+        victims: &mut Victims,
+    ) -> bool {
+        let next = |local_slot: &LocalSlot, from| {
+            local_slot.table.next_from(from).filter(|next| next.is_cache())
+        };
+        let Some(database) = next(local_slot, self.database) else { return true };
+        let number = self.slot_index * Database::COUNT + usize::from(database.number());
+        let passed = local_slot.table.change_uncounted(database, |table| {
+            self.hand.advance(policy, &context.hasher, (number, table), limits, victims)
+        });
+        self.database = database.number() + u8::from(passed);
+        passed && next(local_slot, self.database).is_none()
+    }
+
+    /// Whether the search has visited everything without a victim. Each round takes only one use.
+    pub(super) fn has_failed(&self, slot_count: usize) -> bool {
+        let rounds = if self.seen.candidates { ROUNDS_WITHOUT_VICTIM_MAX + 1 } else { 1 };
+        self.slots_since_victim >= rounds * slot_count
+    }
+
+    /// Whether the search has passed entries whose eviction would free needed memory.
+    pub(super) fn has_seen_entries(&self) -> bool {
+        self.seen.entries
+    }
+
+    /// Starts a new search at the hand's position.
+    pub(super) fn restart(&mut self) {
+        (self.slots_since_victim, self.seen) = (0, Seen::default());
+    }
+
+    /// Forgets the rounds without a victim, so that the next rounds respect use counts.
+    pub(super) fn respect_uses(&mut self) {
+        self.slots_since_victim = 0;
+    }
+}
+
+/// Decodes the table number of a victim into a slot index and a database.
+pub(super) fn table_of(number: usize) -> (usize, Database) {
+    (number / Database::COUNT, Database::new(number % Database::COUNT).unwrap_or_default())
+}
+
+/// Whether a slot may contain entries that the policy can evict.
+fn has_candidates(policy: Policy, local_slot: &LocalSlot) -> bool {
+    let mut caches = local_slot.table.iter().filter(|(database, _)| database.is_cache());
+    caches.any(|(_, table)| !policy.is_volatile() || table.first_expiry().is_some())
+}
