@@ -46,7 +46,7 @@ pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
 pub use context::settings::{Acks, ListenerSettings};
-pub use maintenance::migration::queue::MigrationBudget;
+pub use maintenance::migration::budget::MigrationBudget;
 pub use mesh::batch::MeshBatch;
 pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use piccolo_command::script::timer::ScriptTime;
@@ -136,7 +136,7 @@ impl Shard {
     /// Sets the node's limits on slot migration. The default is
     /// [`MigrationBudget::SLOTS_PER_SHARD`] slots at once.
     pub fn set_migration_budget(&mut self, budget: MigrationBudget) {
-        self.maintenance.migrations.queue.set_budget(budget, self.env.context.shards);
+        self.maintenance.migrations.set_budget(budget, self.env.context.shards);
     }
 
     /// Overrides the oldest and newest protocol version of this build, to test future versions.

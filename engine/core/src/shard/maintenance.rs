@@ -27,9 +27,7 @@ use defrag::Defrag;
 use elections::Elections;
 use expiry::Expiry;
 use migration::Migrations;
-use recovery::losses::Losses;
-use recovery::poll::RecoveryPolls;
-use recovery::quorum_loss::QuorumLossRecovery;
+use recovery::Recovery;
 use retransmits::Retransmits;
 use route_digests::RouteDigestSender;
 
@@ -39,9 +37,7 @@ pub(crate) struct Maintenance {
     elections: Elections,
     pub(crate) migrations: Migrations,
     retransmits: Retransmits,
-    quorum_loss: QuorumLossRecovery,
-    recovery_polls: RecoveryPolls,
-    losses: Losses,
+    recovery: Recovery,
     digests: RouteDigestSender,
     census: Census,
     pub(crate) slot_count: SlotCount,
@@ -55,9 +51,7 @@ impl Maintenance {
             elections: Elections::default(),
             migrations: Migrations::default(),
             retransmits: Retransmits::new(now),
-            quorum_loss: QuorumLossRecovery::default(),
-            recovery_polls: RecoveryPolls::default(),
-            losses: Losses::default(),
+            recovery: Recovery::default(),
             digests: RouteDigestSender::new(now),
             census: Census::default(),
             slot_count: SlotCount::default(),
@@ -73,20 +67,14 @@ impl Maintenance {
         context: &Context,
         before: &Members,
     ) {
-        let Members { majority, gone, over, .. } = &*context.members;
-        if (&before.majority, &before.gone, &before.over) != (majority, gone, over) {
-            self.quorum_loss.record_all_lost(slots, context);
-        }
-        if before.roll != context.members.roll {
-            self.recovery_polls.cancel_all();
-        }
+        self.recovery.members_changed(slots, context, before);
         self.migrations.queue.recheck_non_urgent(&mut slots.marks.may_migrate);
     }
 
     /// Handles a new target placement: all slots are checked again.
     pub(crate) fn target_changed(&mut self, slots: &mut Slots, env: &ShardEnv) {
         self.migrations.queue.clear();
-        self.quorum_loss.record_all_lost(slots, &env.context);
+        self.recovery.target_changed(slots, &env.context);
         slots.mark_all(env);
     }
 
@@ -100,17 +88,10 @@ impl Maintenance {
         from: NodeId,
         message: &SlotMessage,
     ) -> bool {
-        if self.quorum_loss.awaits_answers() {
-            self.quorum_loss.receive_message(slots, from, message);
-        }
         if matches!(message.body, Body::Stand(_)) {
-            self.migrations
-                .queue
-                .recent_transfers
-                .insert(message.slot, (from, env.context.now.moment));
+            self.migrations.queue.record_transfer(message.slot, from, env.context.now.moment);
         }
-        self.recovery_polls.may_concern(message)
-            && self.recovery_polls.receive_message(slots, env, from, message, &mut self.losses)
+        self.recovery.intercept(slots, env, from, message)
     }
 
     /// Handles the queued events of replicas.
@@ -120,21 +101,15 @@ impl Maintenance {
             match event {
                 Event::Leaderless => self.elections.on_leader_lost(slots, env, slot),
                 Event::Voted => self.elections.postpone(&env.context, slot),
-                Event::Undecodable => self.losses.undecodable(slot, now),
+                Event::Undecodable => self.recovery.on_undecodable(slot, now),
                 Event::UnverifiedSuccessor(node) => {
-                    if let Some(group) = slots.group(slot) {
-                        self.quorum_loss.record_unverified(group, node, now);
-                    }
-                    self.losses.record_unverified(&mut env.context, slot);
+                    self.recovery.on_unverified_successor(slots, &mut env.context, slot, node);
                 }
                 // A node that recovers from a lost quorum has polled this one first, and holds at
                 // least as much.
-                Event::TakenOver { .. }
-                    if self.quorum_loss.has_survivors(slot)
-                        || self.recovery_polls.has_poll(slot) => {}
+                Event::TakenOver { .. } if self.recovery.is_recovering(slot) => {}
                 Event::TakenOver { keys } | Event::Overwritten { keys } => {
-                    env.context.counters.slots_lost += u64::from(keys > 0);
-                    self.losses.taken_over(slot, keys, now);
+                    self.recovery.on_taken_over(&mut env.context, slot, keys);
                 }
             }
         }
@@ -157,7 +132,7 @@ impl Maintenance {
             }
         }
         self.take_census(slots, env);
-        self.recovery_polls.scan_next_part(slots, env, &mut self.losses);
+        self.recovery.poll_next_part(slots, env);
         self.digests.send_if_due(slots, env);
         (self.elections.has_more_work, self.expiry.has_more_work) = (true, true);
     }
@@ -193,7 +168,7 @@ impl Maintenance {
         self.census.scan_next_part(
             slots,
             env,
-            &self.recovery_polls.stranded,
+            self.recovery.stranded(),
             self.migrations.in_progress() > 0,
         );
     }
@@ -206,21 +181,12 @@ impl Maintenance {
             self.migrations.queue.retry_blocked(&mut slots.marks.may_migrate, now);
         }
         self.retransmits.continue_round(slots, env, |slots, env, slot| {
-            self.quorum_loss.record_if_lost(slots, &env.context, slots.slot_index(slot));
+            self.recovery.check_quorum(slots, &env.context, slot);
             self.migrations.mark_if_misplaced(slots, env, slot);
             self.census.check_for_lag(slots, env, slot);
         });
         if self.retransmits.is_idle() {
-            self.quorum_loss.recover_lost_slots(slots, env, &mut self.losses);
-            self.quorum_loss.recreate_lost_slots(
-                slots,
-                env,
-                &self.slot_count.missing,
-                &mut self.losses,
-            );
-            for warning in self.losses.take_due_warnings(env.context.index, now) {
-                env.context.warn(warning);
-            }
+            self.recovery.recover_lost_slots(slots, env, &self.slot_count.missing);
         }
     }
 

@@ -50,7 +50,7 @@ const SHORT_PAUSE: Duration = Duration::from_secs(1);
 /// The progress of a shard's defragmentation.
 #[derive(Debug)]
 pub(crate) struct Defrag {
-    mover: Defragmenter,
+    defragmenter: Defragmenter,
     /// The current slot, and the lowest database in it that is not finished.
     slot_index: usize,
     database: u8,
@@ -69,7 +69,7 @@ impl Defrag {
     /// Creates the state with no round in progress.
     pub(crate) fn new() -> Self {
         Self {
-            mover: Defragmenter::default(),
+            defragmenter: Defragmenter::default(),
             slot_index: 0,
             database: 0,
             due: Moment::NEVER,
@@ -98,7 +98,7 @@ impl Defrag {
     pub(crate) fn step(&mut self, slots: &mut Slots, context: &Context) {
         let resident = resident_bytes(context);
         let Self {
-            mover,
+            defragmenter,
             slot_index,
             database,
             due,
@@ -112,19 +112,19 @@ impl Defrag {
             let Some(local_slot) = slots.local_slots.get_mut(*slot_index) else {
                 allocator::release_free_memory();
                 let moved_little =
-                    mover.moved < context.counters.tally.bytes() / MOVED_LITTLE_DIVISOR;
+                    defragmenter.moved < context.counters.tally.bytes() / MOVED_LITTLE_DIVISOR;
                 let long_pause =
                     LONG_PAUSE.max(context.now.moment.since(*began) * LONG_PAUSE_FACTOR);
                 *paused_until =
                     context.now.moment + if moved_little { long_pause } else { SHORT_PAUSE };
-                (*slot_index, *due, *last_resident_bytes, mover.moved) =
+                (*slot_index, *due, *last_resident_bytes, defragmenter.moved) =
                     (0, Moment::NEVER, resident, 0);
                 return;
             };
             if let Some(next) = local_slot.table.next_from(*database) {
                 let passed = local_slot
                     .table
-                    .change_uncounted(next, |table| mover.advance(table, &mut work));
+                    .change_uncounted(next, |table| defragmenter.advance(table, &mut work));
                 *database = next.number() + u8::from(passed);
             } else {
                 empty += usize::from(*database == 0);

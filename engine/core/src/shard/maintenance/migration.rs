@@ -5,40 +5,31 @@
 //! replicas than it could have, or its node is leaving. A slot in which a write waits for a second
 //! voter is *expedited*: it waits for neither the rate limits nor a stable ring.
 
-pub(crate) mod queue;
+pub(crate) mod budget;
+mod queue;
+mod snapshots;
 
 use std::time::Duration;
 
-use piccolo_ring::group::{ANY_RING, Cursor, Presence, Step};
-use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::limits::FRAME_BYTES_AIM;
-use piccolo_schema::slot_message::Records;
+use piccolo_ring::group::{Presence, Step};
+use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
-use piccolo_store::record;
 use piccolo_store::slot_set::SlotSet;
 
-use super::retransmits::RETRANSMIT_INTERVAL;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
+use budget::MigrationBudget;
 use queue::MigrationQueue;
+use snapshots::SnapshotSender;
 
 /// Limit on the slots that one turn checks for migration: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = 256;
-
-/// Limit on the snapshot bytes that one turn writes: about a millisecond of copying.
-const TURN_BYTES_MAX: usize = 512 << 10;
-
-/// The target size of one snapshot chunk.
-const CHUNK_BYTES_TARGET: usize = 64 << 10;
 
 /// The interval at which migrating slots take their steps. Batching lets many slots share turns,
 /// frames and system calls, which saves a third of the work per key. A longer interval saves no
 /// more, and makes clients wait longer.
 const STEP_INTERVAL: Duration = Duration::from_millis(2);
-
-/// How long snapshots pause for a receiver that is out of memory.
-const FULL_RECEIVER_PAUSE: Duration = Duration::from_millis(500);
 
 /// The slot migrations of a shard, both in progress and queued.
 #[derive(Debug, Default)]
@@ -49,13 +40,21 @@ pub(crate) struct Migrations {
     /// The slot number at which the round-robin search for the next slot to expedite starts.
     next_to_expedite: usize,
     pub(crate) queue: MigrationQueue,
-    /// Bytes of entries that snapshots may still send in this turn.
-    bytes_left: usize,
-    /// When snapshots continue for one turn, even though their receiver is full.
-    full_receiver_due: Moment,
+    snapshots: SnapshotSender,
+    /// When the migrating slots take their next steps.
+    due: Moment,
+    /// The shard has had a turn since the last steps, so input may have arrived that enables more.
+    woken: bool,
 }
 
 impl Migrations {
+    /// Applies this shard's share of the budget of a node with `shards` shards.
+    pub(crate) fn set_budget(&mut self, budget: MigrationBudget, shards: u16) {
+        let share = budget.shard_share(shards);
+        self.queue.set_budget(share);
+        self.snapshots.set_rate(share.bytes_per_second);
+    }
+
     /// The number of migrations in progress.
     #[inline]
     pub(crate) fn in_progress(&self) -> usize {
@@ -88,11 +87,11 @@ impl Migrations {
     /// Takes the next steps of the migrations in progress, and starts others within the limits.
     fn take_steps(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
         let now = env.context.now.moment;
-        self.queue.woken = now < self.queue.due;
-        if self.queue.woken {
+        self.woken = now < self.due;
+        if self.woken {
             return false;
         }
-        self.queue.due = now + STEP_INTERVAL;
+        self.due = now + STEP_INTERVAL;
         self.expedite(slots, env);
         if env.context.target.settled {
             self.start_migrations(slots, env);
@@ -103,20 +102,19 @@ impl Migrations {
             if !self.advance_slot(slots, env, slot) {
                 self.in_progress.swap_remove(index);
                 env.context.counters.migrations += 1;
-                self.queue.snapshot_starts.remove(&slot);
+                self.snapshots.forget(slot);
                 self.expedited.remove(slot);
             }
         }
-        self.bytes_left = TURN_BYTES_MAX;
-        self.queue.sent_urgent = false;
+        self.snapshots.begin_turn();
         // Rotate the order, so that a large slot does not starve the others.
         let first = self.in_progress.len().min(1);
         self.in_progress.rotate_left(first);
-        for index in 0..self.in_progress.len() {
-            self.send_snapshots(slots, env, self.in_progress[index]);
+        for &slot in &self.in_progress {
+            self.snapshots.send(slots, env, slot, self.expedited.contains(slot));
         }
-        if self.bytes_left == 0 {
-            self.queue.due = now + STEP_INTERVAL / 2;
+        if self.snapshots.is_turn_exhausted() {
+            self.due = now + STEP_INTERVAL / 2;
         }
         self.in_progress.len() < before
     }
@@ -236,147 +234,20 @@ impl Migrations {
         }
     }
 
-    /// Opens the snapshots that are needed, and sends as much as the budget and the links allow.
-    fn send_snapshots(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
-        let slot_index = slots.slot_index(slot);
-        let Some(group) = &slots.local_slots[slot_index].group else { return };
-        let lacking: Vec<NodeId> = group.followers_needing_snapshot().collect();
-        // A leaving node gives its slots to live nodes, although the others still have dead nodes
-        // on their ring. Nor should writes wait until all nodes see the same ring, which takes
-        // until the end of a grace period if the receiver has never seen the member that is down.
-        let blocks_writes = self.expedited.contains(slot)
-            || slots.lacks_second_voter(slot)
-            || lacking.iter().any(|node| group.config().has_voter(*node));
-        let ring = if env.context.target.leaving || blocks_writes {
-            ANY_RING
-        } else {
-            env.context.target.placement.digest()
-        };
-        if lacking.is_empty() && group.snapshots().next().is_none() {
-            return;
-        }
-        let urgent = is_urgent(slots, env, slot);
-        for node in lacking {
-            if env.peers.has_bulk_capacity(node)
-                && !self.was_opened_recently(&env.context, slot, node)
-            {
-                self.queue.snapshot_starts.insert(slot, (node, env.context.now.moment));
-                env.context.counters.snapshots += 1;
-                let number = env.context.counters.snapshots;
-                slots.with_group(env, slot_index, |group, _, out| {
-                    group.open_snapshot(node, number, ring, out);
-                });
-            }
-        }
-        let Some(group) = &slots.local_slots[slot_index].group else { return };
-        let open: Vec<_> = group.snapshots().collect();
-        for (node, _, cursor) in open {
-            self.send_chunks(slots, env, slot_index, node, cursor, urgent);
-        }
-    }
-
-    /// Sends chunks of one snapshot for as long as the limits allow.
-    fn send_chunks(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        node: NodeId,
-        cursor: Cursor,
-        urgent: bool,
-    ) {
-        if self.waits_for_full_receiver(&env.context, node) {
-            return;
-        }
-        let (now, mut from) = (env.context.now.moment, Some(cursor));
-        while let Some(cursor) =
-            from.filter(|_| self.bytes_left > 0 && env.peers.has_bulk_capacity(node))
-        {
-            if !urgent && !self.queue.byte_throttle.allows(now) {
-                return;
-            }
-            let before = env.context.counters.snapshot_bytes;
-            from = self.send_chunk(slots, env, slot_index, node, cursor);
-            if urgent {
-                self.queue.sent_urgent = true;
-                self.queue.byte_throttle.yield_to_urgent(now);
-            } else {
-                self.queue.byte_throttle.spend(env.context.counters.snapshot_bytes - before, now);
-            }
-        }
-    }
-
-    /// Whether a snapshot must pause because its receiver is full, and eviction is slower than
-    /// slots arrive. Eviction is driven by the receiver's usage reports, so a little is sent
-    /// anyway.
-    fn waits_for_full_receiver(&mut self, context: &Context, node: NodeId) -> bool {
-        let (policy, now) = (context.memory.policy, context.now.moment);
-        if !context.members.is_full(node) || !policy.evicts() || policy.is_volatile() {
-            return false;
-        }
-        if self.full_receiver_due <= now {
-            self.full_receiver_due = now + FULL_RECEIVER_PAUSE;
-        }
-        self.full_receiver_due < now + FULL_RECEIVER_PAUSE
-    }
-
-    /// Whether a snapshot for the same node was opened very recently. It was refused or lost, and
-    /// the next may be too: a new ring takes a while to reach the receiver.
-    fn was_opened_recently(&self, context: &Context, slot: Slot, node: NodeId) -> bool {
-        self.queue.snapshot_starts.get(&slot).is_some_and(|(to, at)| {
-            *to == node && context.now.moment.since(*at) < RETRANSMIT_INTERVAL
-        })
-    }
-
-    fn send_chunk(
-        &mut self,
-        slots: &mut Slots,
-        env: &mut ShardEnv,
-        slot_index: usize,
-        node: NodeId,
-        cursor: Cursor,
-    ) -> Option<Cursor> {
-        let mut records = Vec::new();
-        let next = slots.local_slots[slot_index].table.write_chunk(
-            &env.context.hasher,
-            cursor,
-            CHUNK_BYTES_TARGET,
-            &mut records,
-        );
-        self.bytes_left = self.bytes_left.saturating_sub(records.len() + 64);
-        env.context.counters.snapshot_bytes += records.len() as u64;
-        let mut records = Records::from(records);
-        slots.with_group(env, slot_index, |group, _, out| {
-            // One key may have long values in several databases, and a cursor cannot separate them.
-            while let Some(bytes) = record::split_offset(&records, FRAME_BYTES_AIM) {
-                group.send_snapshot_chunk(node, records.split_to(bytes), Some(cursor), out);
-            }
-            group.send_snapshot_chunk(node, records, next, out);
-        });
-        next
-    }
-
     /// When migrations next have work. `resume` is the deadline of the retransmissions.
     pub(crate) fn deadline(&self, slots: &Slots, context: &Context, resume: Moment) -> Moment {
         let now = context.now.moment;
         if self.is_busy(slots) {
-            let due = self.queue.due;
             // Migrations that send little data are driven by the answers of other nodes.
-            let waits = !self.queue.woken
-                && !self.queue.sent_urgent
-                && !self.queue.byte_throttle.allows(now);
-            return if waits {
-                self.queue.byte_throttle.deadline().max(due).min(resume)
-            } else {
-                due
-            };
+            let throttled_until = self.snapshots.throttled_until(now).filter(|_| !self.woken);
+            return throttled_until.map_or(self.due, |until| until.max(self.due).min(resume));
         }
         if !context.target.settled {
             resume
         } else if !slots.marks.may_migrate.is_empty() {
             now
         } else if self.queue.has_next() {
-            self.queue.step_throttle.deadline().max(self.queue.due).min(resume)
+            self.queue.step_throttle.deadline().max(self.due).min(resume)
         } else {
             resume
         }

@@ -1,5 +1,123 @@
-//! Recovery of slots that no election can give a leader.
+//! Recovery of slots that no election can give a leader. [`quorum_loss`] recovers slots whose
+//! replicas are only in memory, and [`poll`] those whose replicas may be on disk. Both report to
+//! [`losses`], which warns the operator.
 
-pub(super) mod losses;
-pub(super) mod poll;
-pub(super) mod quorum_loss;
+mod losses;
+mod poll;
+mod quorum_loss;
+
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::time::Moment;
+use piccolo_store::slot_set::SlotSet;
+
+use crate::shard::context::Context;
+use crate::shard::context::members::Members;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+use losses::Losses;
+use poll::RecoveryPolls;
+use quorum_loss::QuorumLossRecovery;
+
+/// The recovery state of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Recovery {
+    quorum_loss: QuorumLossRecovery,
+    polls: RecoveryPolls,
+    losses: Losses,
+}
+
+impl Recovery {
+    /// Handles a membership change. `before` is the previous membership.
+    pub(super) fn members_changed(&mut self, slots: &Slots, context: &Context, before: &Members) {
+        let Members { majority, gone, over, .. } = &*context.members;
+        if (&before.majority, &before.gone, &before.over) != (majority, gone, over) {
+            self.quorum_loss.record_all_lost(slots, context);
+        }
+        if before.roll != context.members.roll {
+            self.polls.cancel_all();
+        }
+    }
+
+    /// Handles a new target placement.
+    pub(super) fn target_changed(&mut self, slots: &Slots, context: &Context) {
+        self.quorum_loss.record_all_lost(slots, context);
+    }
+
+    /// Inspects a replication message. Returns true if it must not reach the local replica.
+    #[inline]
+    pub(super) fn intercept(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        from: NodeId,
+        message: &SlotMessage,
+    ) -> bool {
+        if self.quorum_loss.awaits_answers() {
+            self.quorum_loss.receive_message(slots, from, message);
+        }
+        self.polls.may_concern(message)
+            && self.polls.receive_message(slots, env, from, message, &mut self.losses)
+    }
+
+    /// Whether this node knows that a slot needs recovery.
+    pub(super) fn is_recovering(&self, slot: Slot) -> bool {
+        self.quorum_loss.has_survivors(slot) || self.polls.has_poll(slot)
+    }
+
+    /// Slots that this node would recover from an inactive replica if the unreachable members were
+    /// removed.
+    pub(super) fn stranded(&self) -> &SlotSet {
+        &self.polls.stranded
+    }
+
+    /// Handles records for a slot that its replica cannot decode.
+    pub(super) fn on_undecodable(&mut self, slot: Slot, now: Moment) {
+        self.losses.record_undecodable(slot, now);
+    }
+
+    /// Handles a vote that the replica of `slot` has passed to `node`, an unverified successor.
+    pub(super) fn on_unverified_successor(
+        &mut self,
+        slots: &Slots,
+        context: &mut Context,
+        slot: Slot,
+        node: NodeId,
+    ) {
+        if let Some(group) = slots.group(slot) {
+            self.quorum_loss.record_unverified(group, node, context.now.moment);
+        }
+        self.losses.record_unverified(context, slot);
+    }
+
+    /// Handles the loss of a slot's `keys`, because other nodes have continued without them.
+    pub(super) fn on_taken_over(&mut self, context: &mut Context, slot: Slot, keys: usize) {
+        context.counters.slots_lost += u64::from(keys > 0);
+        self.losses.record_taken_over(slot, keys, context.now.moment);
+    }
+
+    /// Checks whether an unsettled slot has permanently lost its quorum.
+    pub(super) fn check_quorum(&mut self, slots: &Slots, context: &Context, slot: Slot) {
+        self.quorum_loss.record_if_lost(slots, context, slots.slot_index(slot));
+    }
+
+    /// Starts or continues the recovery polls for the next part of the slots.
+    pub(super) fn poll_next_part(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        self.polls.scan_next_part(slots, env, &mut self.losses);
+    }
+
+    /// Recovers or recreates the slots that have lost their quorum, and logs the warnings that are
+    /// due. `missing` are the slots that this node should hold or lead, but does not.
+    pub(super) fn recover_lost_slots(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        missing: &SlotSet,
+    ) {
+        self.quorum_loss.recover_lost_slots(slots, env, &mut self.losses);
+        self.quorum_loss.recreate_lost_slots(slots, env, missing, &mut self.losses);
+        for warning in self.losses.take_due_warnings(env.context.index, env.context.now.moment) {
+            env.context.warn(warning);
+        }
+    }
+}

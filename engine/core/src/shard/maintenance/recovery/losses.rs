@@ -44,7 +44,7 @@ impl SlotSummary {
 
 /// Losses that have not been logged yet.
 #[derive(Debug, Default)]
-pub(crate) struct Losses {
+pub(super) struct Losses {
     recreated: SlotSummary,
     recovered: SlotSummary,
     incomplete: SlotSummary,
@@ -57,21 +57,21 @@ pub(crate) struct Losses {
 
 impl Losses {
     /// Records a slot that is recreated empty here.
-    pub(crate) fn record_recreated(&mut self, slot: Slot, now: Moment) {
+    pub(super) fn record_recreated(&mut self, slot: Slot, now: Moment) {
         self.recreated.add(slot, 0);
         self.record_time(now);
     }
 
     /// Records a slot that is recovered from this node's replica, which has every acknowledged
     /// write.
-    pub(crate) fn record_recovered(&mut self, slot: Slot, keys: usize, now: Moment) {
+    pub(super) fn record_recovered(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.recovered.add(slot, keys);
         self.record_time(now);
     }
 
     /// Counts and records a slot that is recovered from this node's replica, although lost replicas
     /// may have had later acknowledged writes.
-    pub(crate) fn record_incomplete(&mut self, context: &mut Context, slot: Slot, keys: usize) {
+    pub(super) fn record_incomplete(&mut self, context: &mut Context, slot: Slot, keys: usize) {
         context.counters.slots_lost += 1;
         self.incomplete.add(slot, keys);
         self.record_time(context.now.moment);
@@ -79,20 +79,20 @@ impl Losses {
 
     /// Counts and records a slot that continues with a node that restarted without its data, while
     /// the third replica is unreachable.
-    pub(crate) fn record_unverified(&mut self, context: &mut Context, slot: Slot) {
+    pub(super) fn record_unverified(&mut self, context: &mut Context, slot: Slot) {
         context.counters.slots_lost += 1;
         self.unverified.add(slot, 0);
         self.record_time(context.now.moment);
     }
 
     /// Records a slot that other nodes took over without this node's writes, and its keys here.
-    pub(crate) fn taken_over(&mut self, slot: Slot, keys: usize, now: Moment) {
+    pub(super) fn record_taken_over(&mut self, slot: Slot, keys: usize, now: Moment) {
         self.taken_over.add(slot, keys);
         self.record_time(now);
     }
 
     /// Records a slot for which this node cannot decode a change or a snapshot chunk.
-    pub(crate) fn undecodable(&mut self, slot: Slot, now: Moment) {
+    pub(super) fn record_undecodable(&mut self, slot: Slot, now: Moment) {
         self.undecodable.add(slot, 0);
         self.record_time(now);
     }
@@ -103,26 +103,19 @@ impl Losses {
     }
 
     /// Returns the warnings that are due: one line for each kind of loss.
-    pub(crate) fn take_due_warnings(&mut self, shard: u16, now: Moment) -> Vec<String> {
+    pub(super) fn take_due_warnings(&mut self, shard: u16, now: Moment) -> Vec<String> {
         let Some((first, last)) = self.recorded_at else { return Vec::new() };
         if now.since(last) < QUIET_PERIOD && now.since(first) < WARNING_DELAY_MAX {
             return Vec::new();
         }
-        let Self {
-            recreated,
-            recovered,
-            incomplete,
-            unverified,
-            taken_over: overtaken,
-            undecodable,
-            ..
-        } = std::mem::take(self);
+        let Self { recreated, recovered, incomplete, unverified, taken_over, undecodable, .. } =
+            std::mem::take(self);
         let lines = [
             recreated_warning(shard, &recreated),
             recovered_warning(shard, &recovered),
             incomplete_warning(shard, &incomplete),
             unverified_warning(shard, &unverified),
-            taken_over_warning(shard, &overtaken),
+            taken_over_warning(shard, &taken_over),
             undecodable_warning(shard, &undecodable),
         ];
         lines.into_iter().flatten().collect()
@@ -204,8 +197,8 @@ mod tests {
         let mut losses = Losses::default();
         losses.record_recreated(slot(7), after(0));
         losses.record_recovered(slot(8), 1, after(0));
-        losses.taken_over(slot(9), 0, after(0));
-        losses.undecodable(slot(5), after(0));
+        losses.record_taken_over(slot(9), 0, after(0));
+        losses.record_undecodable(slot(5), after(0));
         assert_eq!(
             losses.take_due_warnings(3, after(1000)),
             [
@@ -219,14 +212,14 @@ mod tests {
                  cannot be read: if this node is older than the others, upgrade it"
             ]
         );
-        assert_eq!(losses.take_due_warnings(3, after(9000)), Vec::<String>::new(), "told once");
+        assert_eq!(losses.take_due_warnings(3, after(9000)), Vec::<String>::new(), "logged once");
     }
 
     #[test]
     fn a_takeover_is_data_loss_only_if_keys_were_dropped() {
         let mut losses = Losses::default();
-        losses.taken_over(slot(1), 1, after(0));
-        losses.taken_over(slot(2), 0, after(0));
+        losses.record_taken_over(slot(1), 1, after(0));
+        losses.record_taken_over(slot(2), 0, after(0));
         let warnings = losses.take_due_warnings(0, after(1000));
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(

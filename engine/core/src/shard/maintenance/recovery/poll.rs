@@ -38,7 +38,7 @@ const POLL_DELAY_LONG: Duration = Duration::from_secs(4);
 
 /// The recovery polls of a shard.
 #[derive(Debug, Default)]
-pub(crate) struct RecoveryPolls {
+pub(super) struct RecoveryPolls {
     /// The index of the next slot to scan.
     next: usize,
     /// The other members that are reachable.
@@ -49,7 +49,7 @@ pub(crate) struct RecoveryPolls {
     leader_in_doubt: SlotSet,
     /// Slots that this node would recover from an inactive replica if the unreachable members were
     /// removed.
-    pub(crate) stranded: SlotSet,
+    pub(super) stranded: SlotSet,
     surplus: SurplusReplicas,
     window: QueryWindow,
 }
@@ -71,17 +71,17 @@ type PollBasis = (Role, Version);
 
 impl RecoveryPolls {
     /// Whether a poll is planned or running for a slot.
-    pub(crate) fn has_poll(&self, slot: Slot) -> bool {
+    pub(super) fn has_poll(&self, slot: Slot) -> bool {
         self.polls.contains_key(&slot)
     }
 
     /// Cancels all polls, because the membership has changed and their answers are invalid.
-    pub(crate) fn cancel_all(&mut self) {
+    pub(super) fn cancel_all(&mut self) {
         self.polls.clear();
     }
 
     /// Scans the next part of the slots, as far as earlier queries have been answered.
-    pub(crate) fn scan_next_part(
+    pub(super) fn scan_next_part(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -172,12 +172,12 @@ impl RecoveryPolls {
 
     /// Whether a message may belong to a recovery poll.
     #[inline]
-    pub(crate) fn may_concern(&self, message: &SlotMessage) -> bool {
+    pub(super) fn may_concern(&self, message: &SlotMessage) -> bool {
         message.term == Term(0) || !self.polls.is_empty()
     }
 
     /// Handles a message from another node. Returns true if it must not reach the local replica.
-    pub(crate) fn receive_message(
+    pub(super) fn receive_message(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,

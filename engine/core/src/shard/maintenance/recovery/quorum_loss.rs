@@ -31,7 +31,7 @@ const SUCCESSOR_VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A shard's recovery state for leaderless slots.
 #[derive(Debug, Default)]
-pub(crate) struct QuorumLossRecovery {
+pub(super) struct QuorumLossRecovery {
     /// Since when each slot has been leaderless.
     leaderless_since: BTreeMap<Slot, Moment>,
     /// The nodes that have reported holding nothing of each slot.
@@ -61,12 +61,12 @@ struct UnverifiedSuccessor {
 impl QuorumLossRecovery {
     /// Whether answers to position queries are expected.
     #[inline]
-    pub(crate) fn awaits_answers(&self) -> bool {
+    pub(super) fn awaits_answers(&self) -> bool {
         !self.reported_empty.is_empty() || !self.survivors.is_empty()
     }
 
     /// Whether a slot is known to have permanently lost its quorum.
-    pub(crate) fn has_survivors(&self, slot: Slot) -> bool {
+    pub(super) fn has_survivors(&self, slot: Slot) -> bool {
         self.survivors.contains_key(&slot)
     }
 
@@ -76,7 +76,7 @@ impl QuorumLossRecovery {
     }
 
     /// Records that the local replica has passed a vote to `node`, an unverified successor.
-    pub(crate) fn record_unverified(&mut self, group: &Group, node: NodeId, now: Moment) {
+    pub(super) fn record_unverified(&mut self, group: &Group, node: NodeId, now: Moment) {
         let (last, due) = (group.last(), now + SUCCESSOR_VOTE_TIMEOUT);
         self.unverified.insert(group.slot(), UnverifiedSuccessor { node, last, due });
     }
@@ -117,7 +117,7 @@ impl QuorumLossRecovery {
     }
 
     /// Records the slot at `slot_index` if it has permanently lost its quorum.
-    pub(crate) fn record_if_lost(&mut self, slots: &Slots, context: &Context, slot_index: usize) {
+    pub(super) fn record_if_lost(&mut self, slots: &Slots, context: &Context, slot_index: usize) {
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         self.record_unknown_nodes(group, context);
         if self.has_lost_majority(slots, context, slot_index) {
@@ -126,14 +126,14 @@ impl QuorumLossRecovery {
     }
 
     /// Records every slot that has permanently lost its quorum.
-    pub(crate) fn record_all_lost(&mut self, slots: &Slots, context: &Context) {
+    pub(super) fn record_all_lost(&mut self, slots: &Slots, context: &Context) {
         (0..slots.local_slots.len())
             .for_each(|slot_index| self.record_if_lost(slots, context, slot_index));
     }
 
     /// Starts a new era in each slot that has permanently lost its quorum, if this node has the
     /// best replica.
-    pub(crate) fn recover_lost_slots(
+    pub(super) fn recover_lost_slots(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -196,7 +196,7 @@ impl QuorumLossRecovery {
     }
 
     /// Recreates, empty, the slots that this node should lead and whose only replica is gone.
-    pub(crate) fn recreate_lost_slots(
+    pub(super) fn recreate_lost_slots(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -244,7 +244,7 @@ impl QuorumLossRecovery {
     }
 
     /// Handles a node's answer to a position query.
-    pub(crate) fn receive_message(&mut self, slots: &Slots, from: NodeId, message: &SlotMessage) {
+    pub(super) fn receive_message(&mut self, slots: &Slots, from: NodeId, message: &SlotMessage) {
         let SlotMessage { slot, era, ref body, .. } = *message;
         let Body::Ack { last, member, .. } = *body else { return };
         let group = slots.group(slot);

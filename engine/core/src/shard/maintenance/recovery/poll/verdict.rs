@@ -128,10 +128,10 @@ mod tests {
             may_lack_writes(None, &all[..survivors], replicas, &nodes[5 - wiped..])
         };
         assert!(lacks(1, 3, 1) && lacks(1, 3, 2) && lacks(1, 2, 1) && lacks(2, 5, 3));
-        assert!(!lacks(1, 3, 0), "a slot that had one copy still has it");
+        assert!(!lacks(1, 3, 0), "a slot that had one replica still has it");
         assert!(!lacks(2, 3, 1) && !lacks(2, 3, 2) && !lacks(1, 1, 1) && !lacks(2, 5, 1));
         let config = Config { version: 1, voters: nodes[..3].into(), learners: Vec::new() };
-        assert!(may_lack_writes(None, &all[..2], 3, &nodes[1..]), "the second copy is new");
+        assert!(may_lack_writes(None, &all[..2], 3, &nodes[1..]), "the second replica is new");
         assert!(!may_lack_writes(Some(&config), &all[..2], 3, &nodes[1..]), "but it has a vote");
         all[1].1.position.era = Era::FIRST.next(nodes[1]);
         assert!(may_lack_writes(None, &all[..2], 3, &nodes[4..]), "one is of an earlier era");
