@@ -13,7 +13,7 @@ mod status;
 mod view;
 mod wal_replay;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,7 @@ use piccolo_schema::time::Moment;
 use crate::lease::{Heartbeat, Heartbeats, PeerLeases};
 use crate::shard::{Control, Members, PollMode, TargetPlacement};
 
+use departure::Leave;
 use links::Links;
 use operator_log::warnings::Warnings;
 use operator_log::{Failovers, ReplicationLog, advice};
@@ -35,18 +36,12 @@ use roster::RosterState;
 use status::{DiskHealth, Reports};
 use view::instances::Instances;
 use view::majority::Majority;
-use view::ring::RingMembers;
+use view::ring::RingTracker;
 use wal_replay::Replays;
 
 pub use progress::{MigrationTotals, PendingMigrations, Progress};
 pub use roster::Persistence;
 pub use status::Observed;
-
-/// How long the target placement must be unchanged before slots migrate toward it.
-const SETTLE_TIME: Duration = Duration::from_secs(2);
-
-/// The longest wait for that while the placement keeps changing.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Interval of the periodic check for state that changes with time alone.
 const TICK: Duration = Duration::from_millis(100);
@@ -58,6 +53,13 @@ pub struct NodeConfig {
     pub down_grace: Duration,
     /// What the node persists.
     pub keeps: Persistence,
+}
+
+impl NodeConfig {
+    /// Whether a member has been dead for longer than the grace period.
+    fn is_dead_past_grace(self, member: &Member, now: Moment) -> bool {
+        member.state == State::Dead && now.since(member.since) >= self.down_grace
+    }
 }
 
 /// Work for the node's driver.
@@ -107,10 +109,6 @@ pub struct Node {
     actions: VecDeque<NodeAction>,
     instances: Instances,
     heartbeats: Heartbeats,
-    /// Dead ids whose slots were, or could be, recovered while a majority was seen. They do not
-    /// count toward a later majority, or a cluster whose nodes are replaced one by one would lose
-    /// it.
-    excluded_from_majority: BTreeSet<NodeId>,
     majority: Majority,
     warnings: Warnings,
     /// When this node entered its cluster.
@@ -123,18 +121,10 @@ pub struct Node {
     unserved_since: Option<Moment>,
     members: Arc<Members>,
     target: Arc<TargetPlacement>,
-    ring_members: RingMembers,
-    /// When the ring last changed, and when it first changed after it was last settled.
-    ring_changed_at: Moment,
-    unsettled_since: Moment,
+    ring: RingTracker,
     last_tick: Moment,
     needs_refresh: bool,
-    leaving: bool,
-    /// The process is to exit even if no other member can take its slots.
-    stopping: bool,
-    /// Since when this leaving node has held no slots.
-    empty_since: Option<Moment>,
-    stopped: bool,
+    leave: Leave,
     observed: Observed,
     reports: Reports,
     roster_state: RosterState,
@@ -157,7 +147,6 @@ impl Node {
             actions: VecDeque::new(),
             instances: Instances::default(),
             heartbeats,
-            excluded_from_majority: BTreeSet::new(),
             majority: Majority::default(),
             warnings: Warnings::new(now),
             entered: None,
@@ -166,15 +155,10 @@ impl Node {
             unserved_since: None,
             members: Arc::default(),
             target: Arc::default(),
-            ring_members: RingMembers::default(),
-            ring_changed_at: now,
-            unsettled_since: now,
+            ring: RingTracker::new(now),
             last_tick: now,
             needs_refresh: true,
-            leaving: false,
-            stopping: false,
-            empty_since: None,
-            stopped: false,
+            leave: Leave::default(),
             observed: Observed::default(),
             reports: Reports::default(),
             roster_state: RosterState::default(),
@@ -241,7 +225,7 @@ impl Node {
 
     /// Whether this node was asked to leave.
     pub fn leaving(&self) -> bool {
-        self.leaving
+        self.leave.is_requested
     }
 
     /// Gossip's counters.
@@ -297,7 +281,7 @@ impl Node {
             (observed.leaderless > 0).then(|| self.leaderless_since.unwrap_or(now));
         self.roster_state.is_resuming &= observed.unrouted > 0;
         self.observe_disk(now);
-        let inside = self.gossip.cluster().is_some() && !self.leaving;
+        let inside = self.gossip.cluster().is_some() && !self.leave.is_requested;
         if inside && self.gossip.me().said == State::Joining {
             let knows_all = observed.unrouted == 0;
             if knows_all || self.is_creator_lost(now) {
@@ -339,7 +323,7 @@ impl Node {
             self.needs_refresh = true;
         }
         self.drain_gossip(now);
-        if !self.stopped {
+        if !self.leave.is_finished {
             self.actions.extend(self.warnings.no_cluster(now, &self.gossip).map(NodeAction::Warn));
         }
         self.depart_if_done(now);
@@ -373,35 +357,8 @@ impl Node {
 
     fn handle_event(&mut self, now: Moment, event: Event) {
         match event {
-            Event::Entered { cluster, created } => {
-                let how =
-                    if created && !self.roster_state.is_resuming { "created" } else { "entered" };
-                self.entered = Some(now);
-                self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
-                let is_bootstrap =
-                    created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;
-                self.awaits_bootstrap_nodes = is_bootstrap && self.gossip.expect() >= 3;
-                let enter = Control::Enter { cluster, create: created };
-                let control = if is_bootstrap { Control::Found(cluster) } else { enter };
-                self.actions.push_back(NodeAction::Control(control));
-                self.needs_refresh = true;
-            }
-            Event::Changed { member, was } => {
-                self.instances.observe(&member.name, member.id, member.state.is_live());
-                if was != Some(member.state) {
-                    let how = match member.state {
-                        _ if member.has_stopped() => "is stopped".to_owned(),
-                        State::Left => "has left".to_owned(),
-                        state => format!("is {}", state.as_str()),
-                    };
-                    let text =
-                        format!("{} ({}, node {}) {how}", member.name, member.peer, member.id);
-                    let has_died = member.state == State::Dead && was.is_some_and(State::is_live);
-                    let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
-                    self.actions.push_back(level(text));
-                }
-                self.needs_refresh = true;
-            }
+            Event::Entered { cluster, created } => self.on_entered(now, cluster, created),
+            Event::Changed { member, was } => self.on_member_changed(&member, was),
             Event::Heartbeat { from, address, question } => {
                 if let Some(epoch) = self.heartbeats.receive_heartbeat(from, question.asks, now) {
                     if let Some(report) = question.report {
@@ -421,8 +378,8 @@ impl Node {
             }
             Event::Supported { by, sent, epoch } => {
                 if self.heartbeats.receive_reply(by, sent, epoch, now) {
-                    let news = Control::Supported { by, epoch };
-                    self.actions.push_back(NodeAction::Control(news));
+                    let control = Control::Supported { by, epoch };
+                    self.actions.push_back(NodeAction::Control(control));
                 }
             }
             Event::Replaying { former } => self.handle_replay_announcement(now, former),
@@ -444,6 +401,34 @@ impl Node {
             }
             Event::Fatal(fatal) => self.actions.push_back(NodeAction::Stop(Stop::Fatal(fatal))),
         }
+    }
+
+    fn on_entered(&mut self, now: Moment, cluster: ClusterId, created: bool) {
+        let how = if created && !self.roster_state.is_resuming { "created" } else { "entered" };
+        self.entered = Some(now);
+        self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
+        let is_bootstrap = created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;
+        self.awaits_bootstrap_nodes = is_bootstrap && self.gossip.expect() >= 3;
+        let enter = Control::Enter { cluster, create: created };
+        let control = if is_bootstrap { Control::Found(cluster) } else { enter };
+        self.actions.push_back(NodeAction::Control(control));
+        self.needs_refresh = true;
+    }
+
+    fn on_member_changed(&mut self, member: &Member, was: Option<State>) {
+        self.instances.observe(&member.name, member.id, member.state.is_live());
+        if was != Some(member.state) {
+            let how = match member.state {
+                _ if member.has_stopped() => "is stopped".to_owned(),
+                State::Left => "has left".to_owned(),
+                state => format!("is {}", state.as_str()),
+            };
+            let text = format!("{} ({}, node {}) {how}", member.name, member.peer, member.id);
+            let has_died = member.state == State::Dead && was.is_some_and(State::is_live);
+            let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
+            self.actions.push_back(level(text));
+        }
+        self.needs_refresh = true;
     }
 
     fn warn_of_cluster_conflict(&mut self, now: Moment, what: impl FnOnce() -> String) {

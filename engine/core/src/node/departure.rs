@@ -22,19 +22,44 @@ const LINGER_MIN: Duration = Duration::from_millis(500);
 /// Why a leave makes no progress.
 const NO_OTHER_MEMBER: &str = "no other member is alive to take the slots: start one";
 
+/// The state of this node's leave or shutdown.
+#[derive(Debug, Default)]
+pub(super) struct Leave {
+    /// The node was asked to leave or to stop.
+    pub(super) is_requested: bool,
+    /// The process is to exit even if no other member can take its slots.
+    must_exit: bool,
+    /// Since when the node has held no slots.
+    drained_since: Option<Moment>,
+    /// The node has sent its leave message, and the process is about to exit.
+    pub(super) is_finished: bool,
+}
+
+impl Leave {
+    /// Whether the node has been drained for long enough to redirect its `visitors`.
+    fn has_lingered(&mut self, now: Moment, is_drained: bool, visitors: u64) -> bool {
+        if !is_drained {
+            self.drained_since = None;
+            return false;
+        }
+        let since = *self.drained_since.get_or_insert(now);
+        now.since(since) >= if visitors == 0 { LINGER_MIN } else { LINGER_FOR_CLIENTS }
+    }
+}
+
 impl Node {
     /// Starts handing this node's slots over, and stops when that is done. `returns` means that it
     /// will restart soon: it keeps its position on the ring for the grace period, and only slots
     /// without another replica are copied elsewhere. Otherwise the node serves until other members
     /// hold all its slots, however long that takes.
     pub fn leave(&mut self, now: Moment, returns: bool) {
-        self.stopping |= returns;
+        self.leave.must_exit |= returns;
         self.gossip.leave(now, returns);
-        if !std::mem::replace(&mut self.leaving, true) {
+        if !std::mem::replace(&mut self.leave.is_requested, true) {
             self.needs_refresh = true;
             self.drain_gossip(now);
             // A node in no cluster, or alone in one, has nowhere to migrate slots to.
-            if !self.gossip.cluster().is_some() || (self.stopping && self.is_last_member()) {
+            if !self.gossip.cluster().is_some() || (self.leave.must_exit && self.is_last_member()) {
                 self.depart_alone(now);
             }
         }
@@ -43,17 +68,17 @@ impl Node {
     /// The progress, once the node was asked to leave or stop.
     pub fn departure(&self) -> Option<Departure> {
         let Observed { replicas, shelved, sole, .. } = self.observed;
-        self.leaving.then(|| Departure {
+        self.leave.is_requested.then(|| Departure {
             slots_left: (replicas + shelved) as u32,
             slots_without_other_replica: sole as u32,
             stays_member: self.gossip.me().returns,
-            finished: self.stopped,
+            finished: self.leave.is_finished,
             blocked_because: self.leave_blocked_because(),
         })
     }
 
     fn leave_blocked_because(&self) -> Option<String> {
-        if self.stopped || self.observed.replicas + self.observed.shelved == 0 {
+        if self.leave.is_finished || self.observed.replicas + self.observed.shelved == 0 {
             return None;
         }
         let unlinked = self.unlinked_names();
@@ -78,12 +103,12 @@ impl Node {
 
     /// Departs if the node is leaving and has nothing left to wait for.
     pub(super) fn depart_if_done(&mut self, now: Moment) {
-        if !self.leaving {
+        if !self.leave.is_requested {
             return;
         }
         if self.is_drained_and_lingered(now) {
             self.depart(now);
-        } else if self.stopping && self.is_last_member() {
+        } else if self.leave.must_exit && self.is_last_member() {
             self.depart_alone(now);
         } else if let Some(reason) = self.leave_blocked_because()
             && self.warnings.blocked_leave_is_due(now)
@@ -99,19 +124,14 @@ impl Node {
         let is_joining = |m: &Member| m.id != me && m.state.is_live() && m.said == State::Joining;
         // Joining members take no slots while they wait for a recovery poll.
         let waits = self.roster_state.is_resuming && self.observed.replicas == 0;
-        self.ring_members.is_empty() && (waits || !self.gossip.members().any(is_joining))
+        self.ring.is_empty() && (waits || !self.gossip.members().any(is_joining))
     }
 
     /// Whether all slots have migrated away, and clients have had time to be redirected.
     fn is_drained_and_lingered(&mut self, now: Moment) -> bool {
         let unsaved = if self.gossip.me().returns { 0 } else { self.observed.shelved };
-        if !self.target.settled || self.observed.replicas + unsaved > 0 {
-            self.empty_since = None;
-            return false;
-        }
-        let since = *self.empty_since.get_or_insert(now);
-        let long_enough = if self.observed.visitors == 0 { LINGER_MIN } else { LINGER_FOR_CLIENTS };
-        now.since(since) >= long_enough
+        let is_drained = self.target.settled && self.observed.replicas + unsaved == 0;
+        self.leave.has_lingered(now, is_drained, self.observed.visitors)
     }
 
     /// Departs because no member is there to take the remaining slots.
@@ -124,7 +144,7 @@ impl Node {
     /// Departs while still holding slots, and logs `warning` if their data is lost. With data on
     /// disk, the node stays a member instead.
     fn depart_with(&mut self, now: Moment, warning: Option<String>) {
-        if self.stopped {
+        if self.leave.is_finished {
             return;
         }
         let held = (self.observed.replicas + self.observed.shelved) as usize;
@@ -138,7 +158,7 @@ impl Node {
     }
 
     fn depart(&mut self, now: Moment) {
-        if !std::mem::replace(&mut self.stopped, true) {
+        if !std::mem::replace(&mut self.leave.is_finished, true) {
             self.gossip.finish_leave(now);
             self.drain_gossip(now);
             self.actions.push_back(NodeAction::Stop(Stop::Left));

@@ -89,7 +89,7 @@ impl Node {
         let digest_ttl = DIGEST_TTL + DIGEST_TTL_PER_PEER * self.members.peers.len() as u32;
         let before = std::mem::take(&mut self.links.peers);
         let is_peer = |member: &&Member| self.members.peers.iter().any(|peer| peer.id == member.id);
-        for member in self.gossip.members().filter(is_peer).filter(|_| !self.stopped) {
+        for member in self.gossip.members().filter(is_peer).filter(|_| !self.leave.is_finished) {
             let mut link = before.get(&member.id).copied().unwrap_or(Link::new(now));
             let (tcp, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
             self.heartbeats.set_unlinked(member.id, tcp);

@@ -83,7 +83,7 @@ mod tests {
             (done.slots, rest.map(|rest| rest.as_secs()))
         };
         assert_eq!(update(0, 0, 0, 7), (0, None));
-        assert_eq!(update(1, 10, 90, 7), (0, None), "nothing is known");
+        assert_eq!(update(1, 10, 90, 7), (0, None), "no rate is known yet");
         assert_eq!(update(11, 10, 65, 32), (25, Some(30)));
         assert_eq!(update(600, 0, 75, 32), (25, Some(30)), "paused");
         assert_eq!(update(610, 10, 40, 57), (50, Some(20)));

@@ -30,7 +30,7 @@ impl Node {
         let Observed { unrouted, missing, stranded, .. } = self.observed;
         if !self.gossip.cluster().is_some() {
             Some("no cluster found yet".into())
-        } else if self.leaving {
+        } else if self.leave.is_requested {
             Some("leaving".into())
         } else if self.links.is_stalled {
             Some("a shard has not run for seconds: see `SLOWLOG GET` and the load".into())
@@ -175,7 +175,7 @@ impl Node {
     /// Warns of what only this node can know: that it was paused, or that it is waiting for members
     /// that do not reply.
     pub(super) fn warn_of_local_problems(&mut self, now: Moment) {
-        if !self.gossip.cluster().is_some() || self.stopped {
+        if !self.gossip.cluster().is_some() || self.leave.is_finished {
             return;
         }
         let late = now.since(self.last_tick + TICK);

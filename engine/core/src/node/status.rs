@@ -125,7 +125,7 @@ impl Node {
             stalled,
             ..report
         });
-        if self.was_ready && !self.leaving && !self.members.peers.is_empty() {
+        if self.was_ready && !self.leave.is_requested && !self.members.peers.is_empty() {
             let replicas = self.target.placement.replicas();
             let line = self.replication_log.line(self.last_tick, &report, replicas);
             self.actions.extend(line.map(NodeAction::Say));

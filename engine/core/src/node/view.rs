@@ -13,10 +13,9 @@ use piccolo_ring::group::placeholder_for;
 use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
-use piccolo_text::plural::count_phrase;
 
 use super::roster::has_kept_wal;
-use super::{Node, NodeAction, Persistence, SETTLE_TIME, SETTLE_TIME_MAX};
+use super::{Node, NodeAction, Persistence, advice};
 use crate::lease::{LEASE, PeerLeases};
 use crate::shard::{
     Control, Members, NodeView, PeerView, PollMode, RELIEVED_PERCENT, TargetPlacement,
@@ -28,11 +27,6 @@ use crate::shard::{
 const SMALLER_RELIEVED_PERCENT: u64 = 75;
 
 impl Node {
-    /// Whether a member has been dead for longer than the grace period.
-    pub(super) fn is_dead_past_grace(&self, member: &Member, now: Moment) -> bool {
-        member.state == State::Dead && now.since(member.since) >= self.config.down_grace
-    }
-
     /// Recomputes the member view and the target placement, and sends the shards what has changed.
     pub(super) fn refresh_view(&mut self, now: Moment) {
         if !self.gossip.cluster().is_some() {
@@ -72,72 +66,35 @@ impl Node {
     /// Sends the shards the target placement if it has changed or has become settled.
     fn refresh_target_placement(&mut self, now: Moment) {
         let ring_members = self.compute_ring_members(now);
-        let (mut settled, mut has_changed) =
-            (self.target.settled, ring_members != self.ring_members);
-        if !ring_members.has_same_layout(&self.ring_members) {
-            if settled {
-                self.unsettled_since = now;
-            }
-            self.ring_changed_at = now;
-            settled = false;
-        } else if !settled {
-            settled = now.since(self.ring_changed_at) >= SETTLE_TIME
-                || now.since(self.unsettled_since) >= SETTLE_TIME_MAX;
-            has_changed |= settled;
-        }
-        if has_changed {
-            let placement = ring_members.placement();
-            self.ring_members = ring_members;
-            self.target = Arc::new(TargetPlacement { placement, settled, leaving: self.leaving });
+        if let Some(settled) = self.ring.update(now, ring_members, self.target.settled) {
+            let placement = self.ring.members.placement();
+            self.target =
+                Arc::new(TargetPlacement { placement, settled, leaving: self.leave.is_requested });
             self.actions.push_back(NodeAction::Control(Control::Wish(self.target.clone())));
         }
-    }
-
-    /// Whether a member counts toward the majority.
-    fn counts_toward_majority(&self, member: &Member) -> bool {
-        member.state != State::Left && !self.excluded_from_majority.contains(&member.id)
     }
 
     /// For each other member that counts, until when it is known to be reachable.
     fn reachable_until(&self) -> Vec<Moment> {
         let me = self.gossip.me().id;
-        let others = self
-            .gossip
-            .members()
-            .filter(|member| member.id != me && self.counts_toward_majority(member));
+        let others =
+            self.gossip.members().filter(|member| member.id != me && self.majority.counts(member));
         let answered = others.map(|member| self.heartbeats.answered_at(member.id));
         answered.map(|sent| sent.map_or(Moment(0), |sent| sent + LEASE)).collect()
     }
 
     /// Excludes long-dead members from the majority, and warns if the live ones are a minority.
     fn exclude_dead_from_majority(&mut self, members: &Members, now: Moment) {
-        let mut absent = 0;
-        if !self.excluded_from_majority.is_empty() {
-            let known: BTreeSet<_> = self.gossip.members().map(|member| member.id).collect();
-            self.excluded_from_majority.retain(|id| known.contains(id));
-        }
-        for member in self.gossip.members() {
-            if member.state.is_live() {
-                self.excluded_from_majority.remove(&member.id);
-                continue;
-            }
+        self.majority.update_excluded(&self.gossip, |member| {
             // A member that died before this node joined has been dead about as long as the others
             // think. Wait until the whole table has arrived: a part may look like a majority.
             let died_before_join = !self.instances.was_live(member.id) && self.target.settled;
-            let is_dead_past_grace = self.is_dead_past_grace(member, now);
-            absent += usize::from(member.state == State::Dead);
-            if members.majority
-                && (is_dead_past_grace || died_before_join)
-                && member.state == State::Dead
-            {
-                self.excluded_from_majority.insert(member.id);
-            }
-        }
-        if self
-            .warnings
-            .minority_is_due(!members.majority && absent > 0 && !self.roster_state.is_resuming)
-        {
-            self.actions.push_back(NodeAction::Warn(minority_warning(absent)));
+            members.majority && (self.config.is_dead_past_grace(member, now) || died_before_join)
+        });
+        let absent = self.gossip.members().filter(|member| member.state == State::Dead).count();
+        let is_minority = !members.majority && absent > 0 && !self.roster_state.is_resuming;
+        if self.warnings.minority_is_due(is_minority) {
+            self.actions.push_back(NodeAction::Warn(advice::minority(absent)));
         }
     }
 
@@ -145,13 +102,12 @@ impl Node {
         let me = self.gossip.me().id;
         let mut over: BTreeSet<_> = self.instances.superseded().collect();
         let mut gone = BTreeSet::new();
-        let (mut nodes, mut peers, mut live, mut all) = (Vec::new(), Vec::new(), 0, 0);
-        let mut lowest_is_live = None;
+        let (mut nodes, mut peers) = (Vec::new(), Vec::new());
         for member in self.gossip.members() {
             let left = member.state == State::Left;
             if left {
                 over.insert(member.id);
-            } else if self.is_dead_past_grace(member, now) {
+            } else if self.config.is_dead_past_grace(member, now) {
                 gone.insert(member.id);
             } else if member.id != me
                 && (self.config.keeps != Persistence::Keys
@@ -162,13 +118,8 @@ impl Node {
             if !left {
                 nodes.push(node_view(member));
             }
-            if self.counts_toward_majority(member) {
-                all += 1;
-                live += usize::from(member.state.is_live());
-                lowest_is_live.get_or_insert(member.state.is_live());
-            }
         }
-        let seen = 2 * live > all || (2 * live == all && lowest_is_live == Some(true));
+        let seen = self.majority.is_live_in(&self.gossip);
         let roll = self.roster_state.recovery_poll_members(&self.gossip, &self.instances);
         if roll.calls != PollMode::Never && self.absent_members().next().is_none() {
             // No member is absent, so there can be no other side of a partition.
@@ -236,22 +187,6 @@ fn memory_limit(report: &Report) -> Option<u64> {
     (report.memory_max > 0).then_some(report.memory_max)
 }
 
-/// The warning that so many members are gone that the rest are not a majority.
-fn minority_warning(absent: usize) -> String {
-    let gone = count_phrase(absent, "member is gone", "members are gone");
-    let what_to_do = if absent == 1 {
-        "restart it under the same name; only if it is permanently gone, not just partitioned, \
-         remove it"
-    } else {
-        "restart them under the same names; only if they are permanently gone, not just \
-         partitioned, remove them"
-    };
-    format!(
-        "{gone}, and the rest are not a majority, so slots without a majority of their replicas \
-         are unavailable: {what_to_do} with `piccolo recover`"
-    )
-}
-
 fn node_view(member: &Member) -> NodeView {
     NodeView {
         id: member.id,
@@ -291,16 +226,5 @@ mod tests {
     fn a_memory_limit_of_zero_means_no_limit() {
         let room = |memory_max| memory_limit(&Report { memory_max, ..Report::default() });
         assert_eq!([room(0), room(1000)], [None, Some(1000)]);
-    }
-
-    #[test]
-    fn the_minority_warning_has_a_singular_and_a_plural_form() {
-        let one = minority_warning(1);
-        assert!(one.starts_with("1 member is gone, and the rest are not a majority"), "{one}");
-        assert!(one.contains("restart it under the same name"), "{one}");
-        let two = minority_warning(2);
-        assert!(two.starts_with("2 members are gone"), "{two}");
-        assert!(two.contains("under the same names"), "{two}");
-        assert!(two.ends_with("with `piccolo recover`"), "{two}");
     }
 }

@@ -29,7 +29,7 @@ impl Node {
     /// Replaces [`Self::advance`] while this node replays its WAL.
     pub fn advance_replay(&mut self, now: Moment) {
         self.warnings.begin_search(now);
-        if now >= self.replays.announce_at && !self.stopped {
+        if now >= self.replays.announce_at && !self.leave.is_finished {
             self.replays.announce_at = now + ANNOUNCE_EVERY;
             self.gossip.announce_replay(now);
             self.drain_gossip(now);

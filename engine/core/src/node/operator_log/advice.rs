@@ -67,6 +67,22 @@ pub(crate) fn last_member(sole: usize, held: usize) -> Option<String> {
     })
 }
 
+/// So many members are gone that the rest are not a majority.
+pub(crate) fn minority(absent: usize) -> String {
+    let gone = count_phrase(absent, "member is gone", "members are gone");
+    let what_to_do = if absent == 1 {
+        "restart it under the same name; only if it is permanently gone, not just partitioned, \
+         remove it"
+    } else {
+        "restart them under the same names; only if they are permanently gone, not just \
+         partitioned, remove them"
+    };
+    format!(
+        "{gone}, and the rest are not a majority, so slots without a majority of their replicas \
+         are unavailable: {what_to_do} with `piccolo recover`"
+    )
+}
+
 /// Leaderless slots cannot recover without these members.
 pub(crate) fn awaited_members(names: &[String]) -> String {
     format!(
@@ -182,5 +198,16 @@ mod tests {
         );
         assert!(warning.ends_with("`piccolo remove f`"), "{warning}");
         assert!(cluster_conflict(cluster, by, None).contains("list the same node: find it"));
+    }
+
+    #[test]
+    fn the_minority_warning_has_a_singular_and_a_plural_form() {
+        let one = minority(1);
+        assert!(one.starts_with("1 member is gone, and the rest are not a majority"), "{one}");
+        assert!(one.contains("restart it under the same name"), "{one}");
+        let two = minority(2);
+        assert!(two.starts_with("2 members are gone"), "{two}");
+        assert!(two.contains("under the same names"), "{two}");
+        assert!(two.ends_with("with `piccolo recover`"), "{two}");
     }
 }

@@ -1,7 +1,11 @@
-//! Hold-down timer for a regained majority of members, before the node may act on it.
+//! The majority of members: which members count toward it, and how long a regained majority must
+//! last before the node may act on it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use piccolo_gossip::{Gossip, Member, State};
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 /// How long a regained majority must last before it counts. A partitioned node considers all others
@@ -17,11 +21,50 @@ pub(crate) struct Majority {
     hold_down_until: Moment,
     /// Whether a majority is seen now.
     seen: bool,
+    /// Dead ids whose slots were, or could be, recovered while a majority was seen. They do not
+    /// count toward a later majority, or a cluster whose nodes are replaced one by one would lose
+    /// it.
+    excluded: BTreeSet<NodeId>,
 }
 
 impl Majority {
+    /// Whether a member counts toward the majority.
+    pub(super) fn counts(&self, member: &Member) -> bool {
+        member.state != State::Left && !self.excluded.contains(&member.id)
+    }
+
+    /// Whether most members that count are live. With exactly half, the lowest name decides.
+    pub(super) fn is_live_in(&self, gossip: &Gossip) -> bool {
+        let (mut live, mut all, mut lowest_is_live) = (0, 0, None);
+        for member in gossip.members().filter(|member| self.counts(member)) {
+            all += 1;
+            live += usize::from(member.state.is_live());
+            lowest_is_live.get_or_insert(member.state.is_live());
+        }
+        2 * live > all || (2 * live == all && lowest_is_live == Some(true))
+    }
+
+    /// Excludes the dead members for which `may_exclude` holds, and counts live members again.
+    pub(super) fn update_excluded(
+        &mut self,
+        gossip: &Gossip,
+        may_exclude: impl Fn(&Member) -> bool,
+    ) {
+        if !self.excluded.is_empty() {
+            let known: BTreeSet<_> = gossip.members().map(|member| member.id).collect();
+            self.excluded.retain(|id| known.contains(id));
+        }
+        for member in gossip.members() {
+            if member.state.is_live() {
+                self.excluded.remove(&member.id);
+            } else if member.state == State::Dead && may_exclude(member) {
+                self.excluded.insert(member.id);
+            }
+        }
+    }
+
     /// Records whether a majority is seen now, and returns whether it counts.
-    pub(crate) fn observe(&mut self, now: Moment, seen: bool) -> bool {
+    pub(super) fn observe(&mut self, now: Moment, seen: bool) -> bool {
         if !seen {
             self.hold_down_until = now + HOLD_DOWN;
         }
@@ -53,14 +96,14 @@ mod tests {
         let lost = Moment(0) + Duration::from_mins(1);
         assert!(!majority.observe(lost, false));
         assert!(!majority.observe(lost + Duration::from_millis(9_999), true));
-        assert!(majority.is_seen(), "and an operator is told so");
+        assert!(majority.is_seen(), "readiness reports it");
         assert!(majority.observe(lost + HOLD_DOWN, true));
         assert!(!majority.observe(lost + HOLD_DOWN, false), "lost once more");
         assert!(!majority.observe(lost + HOLD_DOWN + Duration::from_secs(9), true));
         majority.skip_hold_down();
         assert!(
             majority.observe(lost + HOLD_DOWN + Duration::from_secs(9), true),
-            "an operator said so"
+            "an operator has removed a member"
         );
     }
 }

@@ -1,6 +1,8 @@
-//! Ring membership: which members have a position on the ring, and which of them are restarting.
+//! Ring membership: which members have a position on the ring, which of them are restarting, and
+//! whether the ring has settled.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_ring::placement::{Candidate, Placement};
@@ -10,21 +12,71 @@ use piccolo_schema::time::Moment;
 
 use crate::node::Node;
 
+/// How long the target placement must be unchanged before slots migrate toward it.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// The longest wait for that while the placement keeps changing.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The current ring, and how long it has been changing.
+#[derive(Debug)]
+pub(crate) struct RingTracker {
+    pub(super) members: RingMembers,
+    /// When the layout last changed, and when it first changed after it was last settled.
+    changed_at: Moment,
+    unsettled_since: Moment,
+}
+
+impl RingTracker {
+    pub(crate) fn new(now: Moment) -> Self {
+        Self { members: RingMembers::default(), changed_at: now, unsettled_since: now }
+    }
+
+    /// Whether no member on the ring can take slots.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.candidates.iter().all(|of| self.members.restarting.contains(&of.id))
+    }
+
+    /// Adopts the latest members; `settled` is the state of the current target placement. If the
+    /// members have changed or the ring has just settled, returns whether it is settled now.
+    pub(super) fn update(
+        &mut self,
+        now: Moment,
+        members: RingMembers,
+        mut settled: bool,
+    ) -> Option<bool> {
+        let mut has_changed = members != self.members;
+        if !members.has_same_layout(&self.members) {
+            if settled {
+                self.unsettled_since = now;
+            }
+            self.changed_at = now;
+            settled = false;
+        } else if !settled {
+            settled = now.since(self.changed_at) >= SETTLE_TIME
+                || now.since(self.unsettled_since) >= SETTLE_TIME_MAX;
+            has_changed |= settled;
+        }
+        self.members = members;
+        has_changed.then_some(settled)
+    }
+}
+
 /// The members on the ring: the input of the placement.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct RingMembers {
+pub(super) struct RingMembers {
     /// The members, sorted by name.
-    pub(crate) candidates: Vec<Candidate>,
+    candidates: Vec<Candidate>,
     /// Members that are stopping, or have stopped, for a restart.
-    pub(crate) restarting: BTreeSet<NodeId>,
+    restarting: BTreeSet<NodeId>,
     /// Members whose disks are unhealthy.
     unhealthy_disks: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
-    pub(crate) replicas: usize,
+    replicas: usize,
 }
 
 impl RingMembers {
-    pub(crate) fn placement(&self) -> Placement {
+    pub(super) fn placement(&self) -> Placement {
         let placement = Placement::new(&self.candidates, self.replicas);
         let placement = if self.unhealthy_disks.is_empty() {
             placement
@@ -35,21 +87,16 @@ impl RingMembers {
     }
 
     /// Whether the ring has the same layout. Instances, restarts and disk health may differ.
-    pub(crate) fn has_same_layout(&self, other: &Self) -> bool {
+    fn has_same_layout(&self, other: &Self) -> bool {
         let layout = |of: &Candidate| (of.name.clone(), of.zone.clone(), of.weight);
         self.replicas == other.replicas
             && self.candidates.iter().map(layout).eq(other.candidates.iter().map(layout))
-    }
-
-    /// Whether no member on the ring can take slots.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.candidates.iter().all(|of| self.restarting.contains(&of.id))
     }
 }
 
 impl Node {
     /// Computes the ring's members from the current membership.
-    pub(crate) fn compute_ring_members(&self, now: Moment) -> RingMembers {
+    pub(super) fn compute_ring_members(&self, now: Moment) -> RingMembers {
         let unhealthy_disks =
             self.reports().filter(|(_, report)| report.ails).map(|(node, _)| node).collect();
         let mut ring = RingMembers { replicas: 1, unhealthy_disks, ..RingMembers::default() };
@@ -59,7 +106,7 @@ impl Node {
             } else if self.is_restarting(member, now) {
                 (member.id, true)
             } else if let Some(before) = self.previous_ring_id(member, now) {
-                (before, self.ring_members.restarting.contains(&before))
+                (before, self.ring.members.restarting.contains(&before))
             } else {
                 continue;
             };
@@ -80,7 +127,7 @@ impl Node {
 
     /// Whether three members or more can hold slots. A dead member counts until it is removed,
     /// since this node may be the one that is cut off.
-    pub(crate) fn has_three_members(&self, now: Moment) -> bool {
+    pub(super) fn has_three_members(&self, now: Moment) -> bool {
         let stays = |member: &&Member| match member.state {
             State::Left => member.may_hold_data() || self.is_restarting(member, now),
             State::Dead => true,
@@ -94,11 +141,11 @@ impl Node {
     fn is_serving(&self, member: &Member, now: Moment) -> bool {
         member.said == State::Alive
             && member.state != State::Left
-            && !self.is_dead_past_grace(member, now)
+            && !self.config.is_dead_past_grace(member, now)
             // A member that died before this node joined is past its grace period, or nearly.
             && (member.state.is_live() || self.instances.was_live(member.id))
             // A dead member may return within its grace period, but a leaving node cannot wait.
-            && (!self.leaving || member.state.is_live())
+            && (!self.leave.is_requested || member.state.is_live())
     }
 
     /// Whether a member is stopping, or has stopped, for a restart within the grace period. A
@@ -118,7 +165,7 @@ impl Node {
             && member.state.is_live()
             && now.since(member.since) < self.config.down_grace;
         let held =
-            self.ring_members.candidates.iter().find(|of| is_joining && of.name == member.name);
+            self.ring.members.candidates.iter().find(|of| is_joining && of.name == member.name);
         held.map(|of| of.id)
     }
 }
