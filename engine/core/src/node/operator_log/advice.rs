@@ -14,9 +14,8 @@ const NAMED_MAX: usize = 8;
 
 /// Advises `--create` only if no node has `--expect`: next to a bootstrap it would create a second
 /// cluster.
-const WITHOUT_EXPECT: &str = "without --expect, or with a --host that is not in --join, this node \
-    waits until a member answers: check the addresses, or, if there is no cluster and no node has \
-    --expect, give each node --expect N, or one node --create";
+const WITHOUT_EXPECT: &str = "with --expect, list this node's --host in --join; if there is no \
+    cluster and no node has --expect, give each node --expect N, or one node --create";
 
 /// No cluster was found for a while.
 pub(crate) fn no_cluster(gossip: &Gossip) -> String {
@@ -28,7 +27,7 @@ pub(crate) fn no_cluster(gossip: &Gossip) -> String {
 fn no_cluster_text(seeds: &[SocketAddr], expect: usize, found: &[&str]) -> String {
     let seeds: Vec<_> = seeds.iter().map(SocketAddr::to_string).collect();
     let asked = if seeds.is_empty() {
-        "--join gives no address but this node's own, or none that could be resolved".to_owned()
+        "--join gives no other address that resolves".to_owned()
     } else {
         format!("no cluster member answers at {} (--join)", listed(&seeds))
     };
@@ -42,8 +41,7 @@ fn no_cluster_text(seeds: &[SocketAddr], expect: usize, found: &[&str]) -> Strin
         ),
     };
     format!(
-        "no cluster found yet: {asked}; {bootstrap} (check that the nodes are running, that these \
-         are their --peer addresses, that UDP gets through, and that all have the same \
+        "no cluster found yet: {asked}; {bootstrap} (check the --peer addresses, UDP and \
          --cluster-key)"
     )
 }
@@ -164,10 +162,12 @@ mod tests {
     fn the_no_cluster_warning_names_seeds_and_bootstrap_nodes() {
         let seeds: Vec<SocketAddr> = (1..=10).map(|port| ([10, 0, 0, 1], port).into()).collect();
         let none = no_cluster_text(&[], 0, &[]);
-        assert!(none.contains("but this node's own") && none.contains("waits until"), "{none}");
-        assert!(
-            none.contains("no node has --expect, give each node --expect N, or one node --create"),
-            "{none}"
+        assert_eq!(
+            none,
+            "no cluster found yet: --join gives no other address that resolves; with --expect, \
+             list this node's --host in --join; if there is no cluster and no node has --expect, \
+             give each node --expect N, or one node --create (check the --peer addresses, UDP and \
+             --cluster-key)"
         );
         let two = no_cluster_text(&seeds[..2], 3, &[]);
         assert!(two.contains("at 10.0.0.1:1, 10.0.0.1:2 (--join); --expect needs 3"), "{two}");
