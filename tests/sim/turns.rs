@@ -143,7 +143,7 @@ impl World {
         let Some(instance) = self.hosts[id.host].instance.as_mut() else { return };
         let shard_thread = &mut instance.shards[shard];
         let mut connection_ids = std::mem::take(&mut shard_thread.blocked_writes);
-        while let Some(connection_id) = shard_thread.shard.dirty() {
+        while let Some(connection_id) = shard_thread.shard.next_with_output() {
             connection_ids.insert(connection_id);
         }
         for connection_id in connection_ids {

@@ -39,7 +39,7 @@ impl BenchShard {
         while let Some(block) = self.shard.take_block(false) {
             self.shard.on_disk_status(DiskStatus::synced_through(&block));
         }
-        while let Some(key) = self.shard.dirty() {
+        while let Some(key) = self.shard.next_with_output() {
             let bytes = self.shard.output(key).len();
             assert!(bytes > 0, "every command is answered at once");
             self.shard.sent(key, bytes);

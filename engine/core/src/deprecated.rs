@@ -11,8 +11,8 @@ use piccolo_wal::{DiskSettings, DiskStatus};
 use crate::lease::{PeerLease, PeerLeases};
 use crate::node::{MigrationTotals, Node, PendingMigrations, Progress};
 use crate::shard::{
-    CallResult, ConnectionId, ListenerSettings, MeshBatch, MigrationBudget, Path, Probe, Proto,
-    Shard, ShardConfig, SharedCounters, Siblings, TargetPlacement,
+    CallResult, ConnectionId, ListenerSettings, MeshBatch, MigrationBudget, Path, Probe,
+    ProcessStats, Proto, Shard, ShardConfig, SharedCounters, Siblings, TargetPlacement,
 };
 
 impl CallResult {
@@ -146,7 +146,14 @@ impl Shard {
     #[deprecated = "renamed to `set_process_stats`"]
     #[doc(hidden)]
     pub fn tell_process(&mut self, [id, resident_bytes, user, system]: [u64; 4]) {
-        self.set_process_stats([id, resident_bytes, user, system]);
+        let (user_micros, system_micros) = (user, system);
+        self.set_process_stats(ProcessStats { id, resident_bytes, user_micros, system_micros });
+    }
+
+    #[deprecated = "renamed to `next_with_output`"]
+    #[doc(hidden)]
+    pub fn dirty(&mut self) -> Option<ConnectionId> {
+        self.next_with_output()
     }
 
     #[deprecated = "renamed to `enable_wal`"]

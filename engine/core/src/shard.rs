@@ -2,7 +2,7 @@
 //!
 //! The caller passes input in ([`Shard::received`], [`Shard::receive_batch`], [`Shard::control`],
 //! ...), runs one iteration of the event loop ([`Shard::turn`]), and then collects the output:
-//! bytes to send ([`Shard::dirty`], [`Shard::output`]), batches for sibling shards
+//! bytes to send ([`Shard::next_with_output`], [`Shard::output`]), batches for sibling shards
 //! ([`Shard::take_outbound`]), [`Shard::next_action`], and the time of the next turn
 //! ([`Shard::deadline`]). A shard has no socket, clock or thread of its own: a thread drives it in
 //! a node, and the simulator drives it in tests.
@@ -78,6 +78,19 @@ use server_commands::ServerCommands;
 use slots::Slots;
 use slots::wal::Durability;
 use transport::RemoteKind;
+
+/// A sample of the statistics of the process, for INFO and defragmentation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ProcessStats {
+    /// The process id.
+    pub id: u64,
+    /// The resident memory, in bytes.
+    pub resident_bytes: u64,
+    /// The CPU time in user mode, in microseconds.
+    pub user_micros: u64,
+    /// The CPU time in the kernel, in microseconds.
+    pub system_micros: u64,
+}
 
 /// One shard of a node.
 #[derive(Debug)]
@@ -155,14 +168,13 @@ impl Shard {
         self.env.context.now = now;
     }
 
-    /// Publishes process statistics: the process id, resident bytes, and user and system CPU time
-    /// in microseconds.
-    pub fn set_process_stats(&mut self, [id, resident_bytes, user, system]: [u64; 4]) {
+    /// Publishes the statistics of the process.
+    pub fn set_process_stats(&mut self, stats: ProcessStats) {
         let process = &self.env.context.published().info().process;
-        process.id.set(id);
-        process.resident_bytes.set(resident_bytes);
-        process.user_micros.set(user);
-        process.system_micros.set(system);
+        process.id.set(stats.id);
+        process.resident_bytes.set(stats.resident_bytes);
+        process.user_micros.set(stats.user_micros);
+        process.system_micros.set(stats.system_micros);
     }
 
     /// Handles a control message from the node.
@@ -338,7 +350,7 @@ impl Shard {
     /// Returns the next connection with bytes to send, each one once. The caller sends them. Peer
     /// links come first, so that other nodes can work while clients are written to.
     #[inline]
-    pub fn dirty(&mut self) -> Option<ConnectionId> {
+    pub fn next_with_output(&mut self) -> Option<ConnectionId> {
         self.env.peers.next_dirty().or_else(|| self.clients.next_dirty(self.env.context.now.moment))
     }
 

@@ -120,7 +120,7 @@ impl BareCluster {
         let (shard, now) = &mut self.shards[at];
         shard.set_now(*now);
         shard.turn();
-        while let Some(connection_id) = self.shards[at].0.dirty() {
+        while let Some(connection_id) = self.shards[at].0.next_with_output() {
             let bytes = self.shards[at].0.output(connection_id).to_vec();
             self.shards[at].0.sent(connection_id, bytes.len());
             match self.ends.get(&(at, connection_id)) {

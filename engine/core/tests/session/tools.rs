@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use piccolo_core::shard::{ListenerKind, NewClient, Shard, ShardConfig, SharedCounters};
+use piccolo_core::shard::{
+    ListenerKind, NewClient, ProcessStats, Shard, ShardConfig, SharedCounters,
+};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
@@ -78,7 +80,12 @@ fn info_reports_the_process_figures_from_the_driver() {
     let local = ([127, 0, 0, 1], 7379).into();
     let client =
         shard.accept(NewClient { address, local, door: ListenerKind::Client, descriptor: 9 });
-    shard.set_process_stats([77, 3 << 20, 2_000_000, 250_000]);
+    shard.set_process_stats(ProcessStats {
+        id: 77,
+        resident_bytes: 3 << 20,
+        user_micros: 2_000_000,
+        system_micros: 250_000,
+    });
     let mut node = Node { shard, client, now };
     SharedCounters::publish_rejected(&shared, 5);
     for (name, value) in [

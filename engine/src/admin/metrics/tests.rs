@@ -41,7 +41,7 @@ impl TestShard {
             .accept_client(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), ListenerKind::Client);
         self.shard.received(client, bytes);
         self.turn();
-        while let Some(connection_id) = self.shard.dirty() {
+        while let Some(connection_id) = self.shard.next_with_output() {
             let bytes = self.shard.output(connection_id).len();
             self.shard.sent(connection_id, bytes);
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_core::shard::ProcessStats;
 use piccolo_schema::time::Moment;
 use rustix::param::{clock_ticks_per_second, page_size};
 
@@ -17,9 +18,9 @@ pub(super) struct ProcessSampler {
 impl ProcessSampler {
     /// Returns a sample for [`Shard::set_process_stats`], if one is due.
     ///
-    /// [`Shard::set_process_stats`]: piccolo_core::shard::Shard::tell_process
+    /// [`Shard::set_process_stats`]: piccolo_core::shard::Shard::set_process_stats
     #[inline]
-    pub(super) fn sample_if_due(&mut self, now: Moment) -> Option<[u64; 4]> {
+    pub(super) fn sample_if_due(&mut self, now: Moment) -> Option<ProcessStats> {
         if self.last_sample.is_some_and(|last_sample| now.since(last_sample) < SAMPLE_INTERVAL) {
             return None;
         }
@@ -30,20 +31,24 @@ impl ProcessSampler {
 
 /// `None` without /proc.
 #[cold]
-fn read() -> Option<[u64; 4]> {
+fn read() -> Option<ProcessStats> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     parse_stat(&stat, clock_ticks_per_second(), page_size() as u64)
 }
 
-/// Parses `/proc/self/stat`, which counts in ticks and pages (source: proc(5)). Returns the process
-/// id, the resident bytes, and the user and system CPU time in microseconds.
-fn parse_stat(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<[u64; 4]> {
+/// Parses `/proc/self/stat`, which counts in ticks and pages (source: proc(5)).
+fn parse_stat(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<ProcessStats> {
     let (id, rest) = stat.split_once(" (")?;
     // The name may contain any character; field 3 follows it.
     let fields: Vec<&str> = rest.rsplit_once(") ")?.1.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
     let micros = |ticks: u64| ticks * 1_000_000 / ticks_per_second.max(1);
-    Some([id.parse().ok()?, field(24)? * page_bytes, micros(field(14)?), micros(field(15)?)])
+    Some(ProcessStats {
+        id: id.parse().ok()?,
+        resident_bytes: field(24)? * page_bytes,
+        user_micros: micros(field(14)?),
+        system_micros: micros(field(15)?),
+    })
 }
 
 #[cfg(test)]
@@ -53,7 +58,13 @@ mod tests {
     #[test]
     fn proc_stat_is_parsed() {
         let stat = "77 (a) b) S 1 7 7 0 -1 4194560 5 0 0 0 150 50 0 0 20 0 3 0 1234 9 25 18446 1\n";
-        assert_eq!(parse_stat(stat, 100, 4096), Some([77, 25 * 4096, 1_500_000, 500_000]));
+        let expected = ProcessStats {
+            id: 77,
+            resident_bytes: 25 * 4096,
+            user_micros: 1_500_000,
+            system_micros: 500_000,
+        };
+        assert_eq!(parse_stat(stat, 100, 4096), Some(expected));
         assert_eq!(parse_stat("", 100, 4096), None);
     }
 
@@ -61,7 +72,8 @@ mod tests {
     fn the_process_is_sampled_once_a_second() {
         let mut sampler = ProcessSampler::default();
         let found = sampler.sample_if_due(Moment(5)).unwrap();
-        assert!(found[0] == u64::from(std::process::id()) && found[1] > 1 << 20, "{found:?}");
+        assert_eq!(found.id, u64::from(std::process::id()));
+        assert!(found.resident_bytes > 1 << 20, "{found:?}");
         assert_eq!(sampler.sample_if_due(Moment(5) + SAMPLE_INTERVAL / 2), None);
         assert!(sampler.sample_if_due(Moment(5) + SAMPLE_INTERVAL).is_some());
     }

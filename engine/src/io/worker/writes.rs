@@ -30,7 +30,7 @@ impl Worker {
         // Connections that were just served go behind those that were not.
         let requeued = std::mem::replace(&mut self.unwritten, queue.collect());
         self.unwritten.extend(requeued);
-        while let Some(connection_id) = self.shard.lock().dirty() {
+        while let Some(connection_id) = self.shard.lock().next_with_output() {
             let bytes_max = WRITE_BYTES_MAX.min(budget.max(WRITE_BYTES_MIN));
             budget = budget.saturating_sub(self.write(connection_id, bytes_max));
         }

@@ -107,7 +107,7 @@ mod tests {
         shards[0].received(client, PIPELINE);
         shards[0].turn();
         assert_eq!(shards[0].output(client), b":0\r\n");
-        assert_eq!(shards[0].dirty(), None);
+        assert_eq!(shards[0].next_with_output(), None);
         (shards, client)
     }
 
@@ -117,7 +117,7 @@ mod tests {
         // One exchange for the request, one for the answer.
         exchange(&mut shards);
         exchange(&mut shards);
-        assert_eq!(shards[0].dirty(), Some(client));
+        assert_eq!(shards[0].next_with_output(), Some(client));
         assert_eq!(shards[0].output(client), b":0\r\n$-1\r\n");
     }
 
@@ -128,7 +128,7 @@ mod tests {
         for (now, expected) in [(1_000_999, None), (1_001_000, Some(client))] {
             shards[0].set_now(at(now));
             shards[0].turn();
-            assert_eq!(shards[0].dirty(), expected);
+            assert_eq!(shards[0].next_with_output(), expected);
         }
     }
 }

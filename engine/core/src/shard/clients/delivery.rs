@@ -177,7 +177,7 @@ mod tests {
         exchange(shards);
         exchange(shards);
         let mut chunks = Vec::new();
-        while let Some(connection_id) = shards[0].dirty() {
+        while let Some(connection_id) = shards[0].next_with_output() {
             let output = shards[0].output(connection_id);
             let bytes = output.len();
             chunks.push((output.as_ptr().addr(), output.to_vec()));

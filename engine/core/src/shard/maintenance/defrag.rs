@@ -161,11 +161,14 @@ mod tests {
     use super::*;
     use crate::shard::testing::{connect, leader};
     use crate::shard::turn::TICK_INTERVAL;
-    use crate::shard::{Shard, task};
+    use crate::shard::{ProcessStats, Shard, task};
 
     /// Reports this resident size and advances 50 ms. Returns whether a round is in progress.
     fn wait(shard: &mut Shard, resident: u64) -> bool {
-        shard.set_process_stats([1, resident, 0, 0]);
+        shard.set_process_stats(ProcessStats {
+            resident_bytes: resident,
+            ..ProcessStats::default()
+        });
         let Now { moment, wall } = shard.env.context.now;
         shard.set_now(Now { moment: moment + TICK_INTERVAL, wall });
         shard.turn();
@@ -187,7 +190,7 @@ mod tests {
         shard.env.context.published().wal.backlog_bytes.set(1_000_000);
         assert!(!wait(&mut shard, PROGRAM_BYTES + 7_000_000), "the rest waits for the disk");
         shard.env.context.published().wal.backlog_bytes.set(0);
-        assert!(wait(&mut shard, PROGRAM_BYTES + 7_000_000), "a million bytes are idle");
+        assert!(wait(&mut shard, PROGRAM_BYTES + 7_000_000), "a million bytes are unused");
         assert!(shard.deadline() <= shard.env.context.now.moment + STEP_INTERVAL);
         let steps = (0..10_000).take_while(|_| wait(&mut shard, PROGRAM_BYTES + 7_000_000)).count();
         assert!((20..2000).contains(&steps), "{steps} steps");

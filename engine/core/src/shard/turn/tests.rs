@@ -25,7 +25,7 @@ fn command((kind, key): (u8, usize)) -> Vec<u8> {
 }
 
 fn take_output(shard: &mut Shard, client: ConnectionId, received: &mut Vec<u8>) {
-    while let Some(connection_id) = shard.dirty() {
+    while let Some(connection_id) = shard.next_with_output() {
         assert_eq!(connection_id, client);
         let output = shard.output(connection_id);
         received.extend_from_slice(output);
