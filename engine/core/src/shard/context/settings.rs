@@ -6,6 +6,7 @@ use std::str::FromStr;
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
+use subtle::ConstantTimeEq;
 
 /// All settings except those for [memory](super::memory) and the [slow log](super::slowlog).
 #[derive(Debug)]
@@ -23,9 +24,8 @@ impl Settings {
     /// Whether these credentials authenticate a client.
     pub(crate) fn accepts_credentials(&self, user: &[u8], password: &[u8]) -> bool {
         let Some(expected) = &self.password else { return user == b"default" };
-        // Constant-time comparison: a wrong password takes as long as the right one.
-        let differing = expected.iter().zip(password).fold(0, |sum, (a, b)| sum | (a ^ b));
-        user == b"default" && expected.len() == password.len() && differing == 0
+        // In constant time, so that the time does not reveal how many bytes match.
+        bool::from(expected.ct_eq(password)) && user == b"default"
     }
 }
 
