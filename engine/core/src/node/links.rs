@@ -83,8 +83,9 @@ impl Node {
             checked.min().is_some_and(|at| now.since(Moment(at)) >= STALLED_AFTER);
         let mut over_tcp: BTreeMap<NodeId, (bool, Moment)> = BTreeMap::new();
         for state in shared.iter().flat_map(|shared| shared.links.items()) {
-            let (is_down, heard) = over_tcp.entry(state.node).or_default();
-            (*is_down, *heard) = (*is_down || state.is_down, state.last_received.max(*heard));
+            let (is_down, received_at) = over_tcp.entry(state.node).or_default();
+            (*is_down, *received_at) =
+                (*is_down || state.is_down, state.last_received.max(*received_at));
         }
         let digest_ttl = DIGEST_TTL + DIGEST_TTL_PER_PEER * self.members.peers.len() as u32;
         let before = std::mem::take(&mut self.links.peers);

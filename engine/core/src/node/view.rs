@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_memory_limit_of_zero_means_no_limit() {
-        let room = |memory_max| memory_limit(&Report { memory_max, ..Report::default() });
-        assert_eq!([room(0), room(1000)], [None, Some(1000)]);
+        let limit = |memory_max| memory_limit(&Report { memory_max, ..Report::default() });
+        assert_eq!([limit(0), limit(1000)], [None, Some(1000)]);
     }
 }

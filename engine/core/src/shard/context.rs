@@ -145,10 +145,10 @@ impl Context {
         let counts = [*commands, client_bytes(received), client_bytes(sent)];
         let rates = self.counters.calls.rate_meter.sample(self.now.moment, counts);
         let bytes: u64 = self.shared.iter().map(|shared| shared.bytes.get()).sum();
-        let InfoGauges { rates: pace, bytes_peak, .. } = self.published().info();
+        let InfoGauges { rates: gauges, bytes_peak, .. } = self.published().info();
         bytes_peak.set(bytes.max(bytes_peak.get()));
-        for (gauge, pace) in pace.iter().zip(rates.into_iter().flatten()) {
-            gauge.set(pace);
+        for (gauge, rate) in gauges.iter().zip(rates.into_iter().flatten()) {
+            gauge.set(rate);
         }
     }
 }

@@ -186,7 +186,7 @@ impl Follower {
                 return;
             }
         }
-        panic!("the log does not catch up");
+        panic!("the WAL does not catch up");
     }
 
     /// How many checkpoints of the slot have been written, rounded.
@@ -211,7 +211,7 @@ impl Follower {
         while let Some(items) = opening.next_batch().unwrap() {
             replay.apply_batch(&items).unwrap();
         }
-        replay.take(slot()).table.expect("a whole image").digest(&HASHER)
+        replay.take(slot()).table.expect("a complete checkpoint").digest(&HASHER)
     }
 
     fn lead(&mut self) {

@@ -141,7 +141,7 @@ impl Slots {
         let memory = &context.memory;
         if command.needs_memory()
             && memory.policy.evicts()
-            && args.iter().any(|word| word.len() > memory.smallest_node_bytes)
+            && args.iter().any(|argument| argument.len() > memory.smallest_node_bytes)
         {
             return Some(NEVER_FITS);
         }

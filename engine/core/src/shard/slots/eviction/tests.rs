@@ -278,7 +278,7 @@ fn long_values_are_accepted_when_all_entries_are_evictable() {
 }
 
 #[test]
-fn a_long_value_is_not_evicted_to_make_room_for_itself() {
+fn a_long_value_is_not_evicted_to_free_memory_for_itself() {
     for key in [b"a", b"b", b"c"] {
         let (mut shard, client) = full(Policy::AllLru);
         send_command(&mut shard, client, &[b"SET", key, &vec![b'x'; LIMIT / 4 * 3]]);
