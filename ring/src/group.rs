@@ -14,7 +14,6 @@
 //! A [`Group`] that has permanently lost its majority recovers with [`Group::start_new_era`].
 
 mod backlog;
-mod config;
 mod cursor;
 mod effect;
 mod election;
@@ -22,6 +21,8 @@ mod follower;
 mod leader;
 mod lease;
 mod lease_grants;
+mod membership;
+mod migration;
 mod monotonic;
 mod placeholder;
 mod progress;
@@ -29,7 +30,6 @@ mod receive;
 mod release;
 mod safeguards;
 mod snapshot;
-mod step;
 mod transfer;
 
 #[cfg(test)]
@@ -41,10 +41,10 @@ pub use effect::{Effect, Lane};
 pub use lease_grants::LeaseGrants;
 #[cfg(test)]
 pub(crate) use lease_grants::NeverExpiringGrants;
+pub use migration::{Presence, Step};
 pub use placeholder::{is_placeholder, placeholder_for};
 pub use progress::Stage;
 pub use safeguards::Safeguards;
-pub use step::{Presence, Step};
 
 use backlog::Backlog;
 use election::Candidacy;
