@@ -14,20 +14,17 @@
 //! A [`Group`] that has permanently lost its majority recovers with [`Group::start_new_era`].
 
 mod backlog;
-mod cursor;
 mod effect;
 mod election;
 mod follower;
 mod leader;
 mod lease;
-mod lease_grants;
 mod membership;
 mod migration;
 mod monotonic;
 mod placeholder;
 mod progress;
 mod receive;
-mod release;
 mod safeguards;
 mod snapshot;
 mod transfer;
@@ -36,20 +33,19 @@ mod transfer;
 mod tests;
 
 pub use crate::deprecated::group::*;
-pub use cursor::Cursor;
 pub use effect::{Effect, Lane};
-pub use lease_grants::LeaseGrants;
+pub use lease::LeaseGrants;
 #[cfg(test)]
-pub(crate) use lease_grants::NeverExpiringGrants;
+pub(crate) use lease::NeverExpiringGrants;
 pub use migration::{Presence, Step};
 pub use placeholder::{is_placeholder, placeholder_for};
-pub use progress::Stage;
+pub use progress::{Cursor, Stage};
 pub use safeguards::Safeguards;
 
 use backlog::Backlog;
 use election::Candidacy;
 use leader::LeaderState;
-use lease_grants::AcknowledgedLeader;
+use lease::AcknowledgedLeader;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
 use piccolo_schema::time::Moment;

@@ -3,7 +3,7 @@
 use piccolo_schema::ids::{NodeId, Term, Version};
 use piccolo_schema::slot_message::Body;
 
-use super::lease_grants::AcknowledgedLeader;
+use super::lease::AcknowledgedLeader;
 use super::{Effect, Group, Lane, LeaseGrants, Role, is_placeholder};
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use piccolo_schema::slot_message::{Body, Change, ChangeKind, Changes, Config, Re
 use smallvec::SmallVec;
 
 use super::backlog::Backlog;
-use super::progress::{FollowerPosition, Progress, Stage};
+use super::progress::{FollowerPosition, Progress, Stage, nth_highest};
 use super::transfer::Transfer;
 use super::{Effect, Group, Lane, LeaseGrants, Role};
 
@@ -311,14 +311,4 @@ impl Group {
             Role::Candidate(_) => false,
         }
     }
-}
-
-/// The `count`th highest value, or the default if there are fewer. Quadratic but without
-/// allocation: it runs for every acknowledgement, on a few values.
-pub(super) fn nth_highest<T: Copy + Ord + Default>(
-    count: usize,
-    values: &(impl Iterator<Item = T> + Clone),
-) -> T {
-    let reached = |least: T| values.clone().filter(|value| *value >= least).count() >= count;
-    values.clone().filter(|value| reached(*value)).max().unwrap_or_default()
 }

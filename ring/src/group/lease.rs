@@ -1,10 +1,47 @@
-//! Leader leases: how long a leader may serve without contacting a quorum.
+//! Leader leases: the grants that back them, how long a leader may serve without contacting a
+//! quorum, and the early release from a grant.
+//!
+//! A replica that acknowledged a leader votes for no other candidate while its node grants a lease
+//! to the leader's node. That may be forever: the node is alive and leads other slots, though it
+//! may not even hold this one any more. So the replica requests a release, and the former leader
+//! confirms that it no longer leads.
 
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{Era, NodeId, Term};
+use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_schema::time::Moment;
 
-use super::leader::nth_highest;
-use super::{Effect, Group, Role};
+use super::progress::nth_highest;
+use super::{Effect, Group, Lane, Role};
+
+#[cfg(test)]
+mod tests;
+
+/// The leases that this node grants to other nodes. One grant covers all slots.
+///
+/// A leader's lease on a slot relies on this node as long as this node's heartbeat replies carry
+/// the epoch under which it last acknowledged that leader's changes. So a vote against the leader
+/// requires a higher epoch, and the epoch rises only after the grant has expired.
+pub trait LeaseGrants {
+    /// The epoch of the current or last grant to `node`. Never decreases.
+    fn epoch(&self, node: NodeId) -> u64;
+
+    /// Whether the grant to `node` under `epoch` has expired: it is withdrawn already, or could be
+    /// withdrawn now.
+    fn has_lapsed(&self, node: NodeId, epoch: u64) -> bool;
+
+    /// Withdraws an expired grant by raising the epoch of `node` above `epoch`, unless it is higher
+    /// already. Returns whether it is higher now.
+    fn withdraw(&self, node: NodeId, epoch: u64) -> bool;
+}
+
+/// The leader that a replica last acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct AcknowledgedLeader {
+    pub(super) leader: NodeId,
+    pub(super) term: Term,
+    /// The highest lease epoch that this replica has sent to that leader.
+    pub(super) epoch: u64,
+}
 
 impl Group {
     /// Whether this leader holds a lease at `now`. Read `now` after the requests to be served have
@@ -49,57 +86,73 @@ impl Group {
             self.probe(voter, out);
         }
     }
+
+    /// Asks the leader whose lease blocks a vote whether it still leads.
+    pub(super) fn request_release(&self, out: &mut Vec<Effect>) {
+        if let Some(AcknowledgedLeader { leader, term, .. }) = self.acknowledged {
+            self.send(leader, Lane::Ordinary, Body::Inquire(term), out);
+        }
+    }
+
+    /// `from` acknowledged this replica as the leader of `term`, and now wants to vote. A leader of
+    /// a later term releases it too. The leader of `term` itself must reply, or a follower that
+    /// briefly lost contact would wait for a new leader forever.
+    pub(super) fn receive_release_request(&self, from: NodeId, term: Term, out: &mut Vec<Effect>) {
+        if self.term > term || (self.term == term && !self.is_leader()) {
+            self.send(from, Lane::Ordinary, Body::Released(term), out);
+        } else if self.term == term {
+            self.probe_or_dismiss(from, out);
+        }
+    }
+
+    /// `from` no longer leads in `term` or any earlier term.
+    pub(super) fn receive_release(&mut self, from: NodeId, term: Term) {
+        self.acknowledged
+            .take_if(|acknowledged| acknowledged.leader == from && acknowledged.term <= term);
+    }
+
+    /// Any message implies a release: its sender no longer leads in an earlier term.
+    pub(super) fn release_earlier_terms(&mut self, from: NodeId, era: Era, term: Term) {
+        if era == self.era && term > Term(0) {
+            self.receive_release(from, Term(term.0 - 1));
+        }
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use piccolo_schema::ids::{Era, Slot, Term, Version};
-    use piccolo_schema::slot_message::{Body, Config, SlotMessage};
-
-    use super::*;
-    use crate::group::NeverExpiringGrants;
-
-    const ME: NodeId = NodeId(1);
-    const OLD_LEADER: NodeId = NodeId(2);
-    const OTHER: NodeId = NodeId(3);
-    const FIRST: Version = Version { term: Term(4), seq: 1 };
-
-    fn deliver(group: &mut Group, from: NodeId, body: Body) {
-        let term = group.term();
-        let message = SlotMessage { slot: Slot::default(), era: Era::FIRST, term, body };
-        group.receive(from, message, 0, &NeverExpiringGrants, &mut Vec::new());
-    }
-
-    /// A leader that `OTHER` has elected, and that has had no acknowledgement since.
-    fn leader() -> Group {
-        let mut group = Group::new_learner(ME, OLD_LEADER, Slot::default(), Era::FIRST, FIRST.term);
-        let config =
-            Config { version: 1, voters: vec![ME, OLD_LEADER, OTHER], learners: Vec::new() };
-        let close = Body::Close { snapshot: 1, last: FIRST, committed: FIRST, config };
-        deliver(&mut group, OLD_LEADER, Body::Open { snapshot: 1, ring: 0 });
-        deliver(&mut group, OLD_LEADER, close);
-        deliver(&mut group, OLD_LEADER, Body::Released(FIRST.term));
-        group.campaign(&NeverExpiringGrants, &mut Vec::new());
-        deliver(&mut group, OTHER, Body::Vote { pre: true });
-        deliver(&mut group, OTHER, Body::Vote { pre: false });
-        assert!(group.is_leader());
-        group
-    }
-
-    /// The new epoch arrives in a datagram, which may overtake an acknowledgement with the old
-    /// epoch. Without a probe, no further message about this slot would follow.
-    #[test]
-    fn an_epoch_that_overtakes_the_first_acknowledgement_triggers_a_probe() {
-        let mut group = leader();
-        let until = |_, epoch| if epoch == 2 { Moment::NEVER } else { Moment(0) };
-        let last = group.last();
-        let mut out = Vec::new();
-        group.epoch_changed(OTHER, 2, &mut out);
-        let is_probe = |effect: &Effect| matches!(effect, Effect::Send { to: OTHER, .. });
-        assert!(out.iter().any(is_probe), "{out:?}");
-        for (epoch, leased) in [(1, Moment(0)), (2, Moment::NEVER)] {
-            deliver(&mut group, OTHER, Body::Ack { last, member: true, epoch, config: 1 });
-            assert_eq!(group.leased_until(until), leased);
+/// Replies to a release request on a node that has dropped its replica. The node leads in no term
+/// up to the era and term at which it `dropped` the replica.
+pub(super) fn reply_to_release_request(
+    message: &SlotMessage,
+    from: NodeId,
+    dropped: Option<(Era, Term)>,
+) -> Option<Box<Effect>> {
+    let SlotMessage { slot, era, ref body, .. } = *message;
+    let (dropped_in, last_term) = dropped?;
+    match *body {
+        Body::Inquire(term) if (era, term) <= (dropped_in, last_term) => {
+            let message = SlotMessage { slot, era, term, body: Body::Released(term) };
+            Some(Box::new(Effect::Send { to: from, lane: Lane::Ordinary, message }))
         }
+        _ => None,
+    }
+}
+
+/// Lease grants that never expire.
+#[cfg(test)]
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NeverExpiringGrants;
+
+#[cfg(test)]
+impl LeaseGrants for NeverExpiringGrants {
+    fn epoch(&self, _: NodeId) -> u64 {
+        1
+    }
+
+    fn has_lapsed(&self, _: NodeId, _: u64) -> bool {
+        false
+    }
+
+    fn withdraw(&self, _: NodeId, _: u64) -> bool {
+        false
     }
 }

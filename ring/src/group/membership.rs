@@ -13,6 +13,12 @@ impl Group {
         self.config_at <= self.committed
     }
 
+    /// The other voters and learners, without placeholders.
+    pub(super) fn other_members(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let all = self.config.voters.iter().chain(&self.config.learners);
+        all.copied().filter(|node| *node != self.me && !is_placeholder(*node))
+    }
+
     /// Appends a config with these members and replicates it like any other change. It may differ
     /// by one server only, and the previous config must be committed, unless this one reverts it.
     pub(super) fn change_config(
@@ -68,5 +74,46 @@ impl Group {
             self.send(node, Lane::Ordinary, Body::Dismiss(self.config.version), out);
         }
         self.alone = alone && self.serves();
+    }
+
+    /// Continues without the voters that have been silent for a whole lease, where this leader can
+    /// safely decide that alone. Returns whether it changed the config.
+    ///
+    /// There are two such cases. A config change that the silent voters keep from committing is
+    /// reverted: every majority of the previous config overlaps every majority of either config.
+    /// And with two voters, both are in every majority, so the other voter can neither lead nor
+    /// commit without this one. It is demoted to a learner, and promoted again when it has caught
+    /// up. [`Self::takes_writes`] decides whether the leader acknowledges writes meanwhile.
+    pub fn continue_without(
+        &mut self,
+        is_silent: &dyn Fn(NodeId) -> bool,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        self.inform_replaced(is_silent, out);
+        let Role::Leader(leader_state) = &self.role else { return false };
+        let lacks_majority = |voters: &[NodeId]| {
+            let is_responsive = |node: &&NodeId| **node == self.me || !is_silent(**node);
+            voters.iter().filter(is_responsive).count() <= voters.len() / 2
+        };
+        let Config { voters, learners, .. } = &self.config;
+        if !lacks_majority(voters) {
+            return false;
+        }
+        let (voters, learners) = if self.config_committed() {
+            if voters.len() != 2 {
+                return false;
+            }
+            let other = voters.iter().filter(|node| **node != self.me);
+            (vec![self.me], learners.iter().chain(other).copied().collect())
+        } else {
+            let Some(previous_config) = &leader_state.previous_config else { return false };
+            if lacks_majority(&previous_config.voters) || previous_config.voters == *voters {
+                return false;
+            }
+            (previous_config.voters.clone(), previous_config.learners.clone())
+        };
+        self.abort_transfer(out);
+        self.change_config(voters, learners, out);
+        true
     }
 }

@@ -1,10 +1,9 @@
 //! Slot migration, one step at a time: from a slot's current replicas toward its target placement.
 
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::slot_message::Config;
 
 use super::progress::{Progress, Stage};
-use super::{Effect, Group, Role, is_placeholder};
+use super::{Effect, Group, Role};
 
 /// One step of a slot migration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -181,12 +180,6 @@ impl Group {
         self.other_members().find(|node| self.is_behind(*node)).map(Step::Resync)
     }
 
-    /// The other voters and learners, without placeholders.
-    pub(super) fn other_members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let all = self.config.voters.iter().chain(&self.config.learners);
-        all.copied().filter(|node| *node != self.me && !is_placeholder(*node))
-    }
-
     /// Whether a follower is replicating and has acknowledged a change of this term, so that it is
     /// up to date or nearly.
     pub fn is_synced(&self, node: NodeId) -> bool {
@@ -234,46 +227,5 @@ impl Group {
         assert!(self.config_committed(), "the previous config is not committed");
         debug_assert!(self.serves());
         self.change_config(voters, learners, out);
-    }
-
-    /// Continues without the voters that have been silent for a whole lease, where this leader can
-    /// safely decide that alone. Returns whether it changed the config.
-    ///
-    /// There are two such cases. A config change that the silent voters keep from committing is
-    /// reverted: every majority of the previous config overlaps every majority of either config.
-    /// And with two voters, both are in every majority, so the other voter can neither lead nor
-    /// commit without this one. It is demoted to a learner, and promoted again when it has caught
-    /// up. [`Self::takes_writes`] decides whether the leader acknowledges writes meanwhile.
-    pub fn continue_without(
-        &mut self,
-        is_silent: &dyn Fn(NodeId) -> bool,
-        out: &mut Vec<Effect>,
-    ) -> bool {
-        self.inform_replaced(is_silent, out);
-        let Role::Leader(leader_state) = &self.role else { return false };
-        let lacks_majority = |voters: &[NodeId]| {
-            let is_responsive = |node: &&NodeId| **node == self.me || !is_silent(**node);
-            voters.iter().filter(is_responsive).count() <= voters.len() / 2
-        };
-        let Config { voters, learners, .. } = &self.config;
-        if !lacks_majority(voters) {
-            return false;
-        }
-        let (voters, learners) = if self.config_committed() {
-            if voters.len() != 2 {
-                return false;
-            }
-            let other = voters.iter().filter(|node| **node != self.me);
-            (vec![self.me], learners.iter().chain(other).copied().collect())
-        } else {
-            let Some(previous_config) = &leader_state.previous_config else { return false };
-            if lacks_majority(&previous_config.voters) || previous_config.voters == *voters {
-                return false;
-            }
-            (previous_config.voters.clone(), previous_config.learners.clone())
-        };
-        self.abort_transfer(out);
-        self.change_config(voters, learners, out);
-        true
     }
 }

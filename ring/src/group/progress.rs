@@ -2,7 +2,7 @@
 
 use piccolo_schema::ids::{NodeId, Version};
 
-use super::{Cursor, Lane};
+use super::Lane;
 
 /// The replication state of a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -20,6 +20,27 @@ pub enum Stage {
     },
     /// Replicating: the follower gets every change as it is made.
     Follows,
+}
+
+/// How much of a slot has been sent to a follower.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Cursor {
+    /// Entries with a lower hash have been sent, and so has every later change to them.
+    pub below: u64,
+    /// If not 0, the last of those entries is only partly sent, and continues at this offset. Only
+    /// the store interprets it.
+    pub place: u64,
+}
+
+impl Cursor {
+    /// Nothing has been sent.
+    pub const START: Self = Self { below: 0, place: 0 };
+}
+
+impl From<u64> for Cursor {
+    fn from(below: u64) -> Self {
+        Self { below, place: 0 }
+    }
 }
 
 /// The position that a follower reports in an acknowledgement.
@@ -71,4 +92,14 @@ impl Progress {
     pub(super) fn replicating_from(node: NodeId, last: Version) -> Self {
         Self { stage: Stage::Follows, acked: last, sent: last, ..Self::probing(node) }
     }
+}
+
+/// The `count`th highest value, or the default if there are fewer. Quadratic but without
+/// allocation: it runs for every acknowledgement, on a few values.
+pub(super) fn nth_highest<T: Copy + Ord + Default>(
+    count: usize,
+    values: &(impl Iterator<Item = T> + Clone),
+) -> T {
+    let reached = |least: T| values.clone().filter(|value| *value >= least).count() >= count;
+    values.clone().filter(|value| reached(*value)).max().unwrap_or_default()
 }

@@ -5,7 +5,7 @@ use piccolo_schema::ids::{Era, NodeId, Term};
 use piccolo_schema::slot_message::{Body, SlotMessage};
 
 use super::progress::FollowerPosition;
-use super::{ANY_RING, Effect, Group, Lane, LeaseGrants, release};
+use super::{ANY_RING, Effect, Group, Lane, LeaseGrants, lease};
 
 impl Group {
     /// Handles a message from another replica. `ring` is the digest of this node's ring: an empty
@@ -145,7 +145,7 @@ impl Group {
                 let message = SlotMessage { slot, era, term, body: Body::NOT_HELD };
                 Err(Some(Box::new(Effect::Send { to: from, lane: Lane::Ordinary, message })))
             }
-            _ => Err(release::reply_to_release_request(message, from, dropped_at)),
+            _ => Err(lease::reply_to_release_request(message, from, dropped_at)),
         }
     }
 }

@@ -1,11 +1,14 @@
-//! The leader's side of snapshots: which followers need one, and sending it in chunks.
+//! Snapshots: the leader sends one in chunks to each follower that needs it, and the follower
+//! stages the chunks and then installs them.
 
 use piccolo_schema::ids::{NodeId, Version};
-use piccolo_schema::slot_message::{Body, Records};
+use piccolo_schema::slot_message::{Body, Config, Records};
 
-use super::progress::Stage;
-use super::{Cursor, Effect, Group, Lane, Role};
+use super::placeholder::Reservation;
+use super::progress::{Cursor, Stage};
+use super::{Effect, Group, Lane, Role};
 
+// The leader's side.
 impl Group {
     /// The followers that need a snapshot.
     pub fn followers_needing_snapshot(&self) -> impl Iterator<Item = NodeId> + '_ {
@@ -77,6 +80,83 @@ impl Group {
             let config = self.config.clone();
             let body = Body::Close { snapshot, last, committed, config };
             self.send(node, Lane::Bulk, body, out);
+        }
+    }
+}
+
+// The follower's side.
+impl Group {
+    /// Starts staging a snapshot. Returns false if this replica is empty and the sender has a
+    /// different ring: under the local ring, the slot might have to migrate on at once.
+    pub(super) fn receive_snapshot_start(
+        &mut self,
+        from: NodeId,
+        snapshot: u64,
+        same_ring: bool,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        let held = self.last > Version::ZERO;
+        if self.is_leader() || !(same_ring || held) {
+            return self.is_leader();
+        }
+        self.accept_leader(from, out);
+        if let Role::Follower { staged_snapshot, .. } = &mut self.role {
+            *staged_snapshot = Some(snapshot);
+            out.push(Effect::BeginAside);
+        }
+        true
+    }
+
+    /// Whether `snapshot` is the one being staged. A partial snapshot is discarded when the leader
+    /// changes.
+    pub(super) fn is_staging(&self, snapshot: u64) -> bool {
+        matches!(self.role, Role::Follower { staged_snapshot: Some(own), .. } if own == snapshot)
+    }
+
+    pub(super) fn receive_snapshot_end(
+        &mut self,
+        last: Version,
+        committed: Version,
+        config: Config,
+        out: &mut Vec<Effect>,
+    ) {
+        // A delayed snapshot must not undo what this replica acknowledged in this term.
+        let is_current = self.last.term < self.term || last >= self.last;
+        let is_well_formed = last.term <= self.term;
+        if is_current && is_well_formed {
+            if let Role::Follower { staged_snapshot, .. } = &mut self.role {
+                *staged_snapshot = None;
+            }
+            self.last = last;
+            self.committed = committed.min(last);
+            self.config_at = last;
+            self.config = config;
+            self.reservation = Reservation::Replicated;
+            (self.entries_discarded, self.never_held) = (false, false);
+            self.follower_backlog = None;
+            out.push(Effect::InstallAside);
+        } else {
+            self.drop_staged_snapshot(out);
+        }
+    }
+
+    /// Frees the staged snapshot because a chunk cannot be decoded, and notifies the leader. The
+    /// existing entries stay.
+    pub fn refuse_snapshot(&mut self, out: &mut Vec<Effect>) {
+        self.drop_staged_snapshot(out);
+        if let Role::Follower { leader, .. } = self.role
+            && leader.is_some()
+        {
+            self.send(leader, Lane::Ordinary, Body::NOT_HELD, out);
+        }
+    }
+
+    /// Frees the staged snapshot, if there is one.
+    pub(super) fn drop_staged_snapshot(&mut self, out: &mut Vec<Effect>) {
+        if let Role::Follower { staged_snapshot, .. } = &mut self.role
+            && staged_snapshot.take().is_some()
+        {
+            out.push(Effect::DropAside);
         }
     }
 }
