@@ -1,12 +1,13 @@
 //! Assigns every slot to members by walking the hash ring, with a cap on each member's load.
 
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use piccolo_schema::ids::Slot;
 
 use crate::share::{self, WeightedNode};
 use crate::token::Ring;
-use std::cmp::Ordering;
-use std::collections::BTreeSet;
-use std::ops::Range;
 
 /// The parts of a member that the assignment needs.
 #[derive(Clone, Copy, Debug)]

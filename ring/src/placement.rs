@@ -1,14 +1,15 @@
 //! Slot placement by consistent hashing with bounded loads: a pure function of the members' names,
 //! weights and zones.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
 use piccolo_schema::ids::{NodeId, Slot};
 
 use crate::assignment::{self, Member};
 use crate::stable_hash::StableHash;
 use crate::token::TOKENS_PER_WEIGHT;
-use std::cell::LazyCell;
-use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 /// The version of the placement algorithm. A change to any of its parts (tokens, cap, walk, zones)
 /// needs a new number: nodes that place differently must not agree on a digest.

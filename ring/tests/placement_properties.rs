@@ -188,7 +188,7 @@ fn equal_zones_keep_the_cap() {
                 let nodes = members.len();
                 assert!(primaries <= cap(SLOTS, 1, nodes), "{id:?} leads {primaries}");
                 let cap = cap(SLOTS * replicas, 1, nodes);
-                assert!(held_replicas <= cap, "{id:?} has {held_replicas} > {cap} copies");
+                assert!(held_replicas <= cap, "{id:?} has {held_replicas} > {cap} replicas");
             }
         }
     });

@@ -81,7 +81,7 @@ fn an_ack_from_before_a_removal_does_not_count_after_it() {
     world.deliver_all();
     world.rebalance(0);
     world.deliver_all();
-    assert!(world.replicas[1].group.is_none(), "it was let go");
+    assert!(world.replicas[1].group.is_none(), "the follower has dropped its replica");
     world.rebalance(1);
     world.links.clear();
     for _ in 0..8 {
@@ -90,13 +90,13 @@ fn an_ack_from_before_a_removal_does_not_count_after_it() {
     assert_eq!(
         world.group(0).next_step(&[id(1)], &always_reachable),
         Step::Resync(id(1)),
-        "its snapshot is under way"
+        "the snapshot is in progress"
     );
     world.receive(1, 0, late);
     assert_eq!(
         world.group(0).next_step(&[id(1)], &always_reachable),
         Step::Resync(id(1)),
-        "what came is of an earlier time"
+        "the ack predates the removal"
     );
 }
 
@@ -216,11 +216,14 @@ fn a_follower_that_discards_its_entries_needs_a_snapshot_to_campaign() {
     assert_eq!((world.group(1).last(), world.replicas[1].entries.len()), (Version::ZERO, 0));
     let mut out = Vec::new();
     world.group(1).campaign(&NeverExpiringGrants, &mut out);
-    assert_eq!(out, [], "it would lead without the entries");
+    assert_eq!(out, [], "a replica without entries must not campaign");
     world.write();
     world.deliver_all();
-    assert_eq!(world.replicas[1].entries.len(), 0, "a change to what it does not hold");
-    assert!(world.group(0).committed() < world.group(0).last(), "it acknowledged nothing");
+    assert_eq!(world.replicas[1].entries.len(), 0, "no change applies before the snapshot");
+    assert!(
+        world.group(0).committed() < world.group(0).last(),
+        "the follower acknowledged nothing"
+    );
     for _ in 0..8 {
         world.advance_snapshots();
         world.deliver_all();
@@ -251,7 +254,7 @@ fn a_new_era_fences_the_previous_one() {
     let mut new = Group::create(id(1), Slot::default(), ORIGIN, Some(highest_seen));
     assert!(new.era() > old.era() && new.next_version() > old.next_version());
     new.report_position_to(id(0), &NeverExpiringGrants, &mut out);
-    assert!(out.is_empty(), "a leader states nothing");
+    assert!(out.is_empty(), "a leader reports no position");
     let mut recovered = Group::create(id(2), Slot::default(), ORIGIN, None);
     let before = recovered.last();
     recovered.start_new_era((new.era(), new.term()), &mut out);

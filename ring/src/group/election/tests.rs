@@ -43,11 +43,11 @@ fn a_read_under_a_lease_is_never_stale() {
         assert_eq!(group.next_step(&desired, &world.presence()), Step::Settled);
         for (key, version) in &world.observed {
             let held = world.nodes[first].entries.get(key).copied().unwrap_or(Version::ZERO);
-            assert!(held >= *version, "{key} as of {held:?}, known is {version:?}");
+            assert!(held >= *version, "{key} as of {held:?}, but a client has seen {version:?}");
         }
         drop(replay);
     }
-    assert!(reads > 0, "nobody ever read");
+    assert!(reads > 0, "no read was served");
 }
 
 /// Prints the line that replays a failure.

@@ -294,7 +294,7 @@ impl World {
             if let (Some(x), Some(y)) = (&a.group, &b.group)
                 && x.last() == y.last()
             {
-                assert_eq!(a.entries, b.entries, "equal last, other contents");
+                assert_eq!(a.entries, b.entries, "same last version, different entries");
             }
         }
     }

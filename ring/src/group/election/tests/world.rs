@@ -186,7 +186,7 @@ impl World {
                 let group = node.group.as_ref().unwrap();
                 let era_and_term = (group.era().0, group.term().0);
                 let led = *self.leaders.entry(era_and_term).or_insert(node.id);
-                assert_eq!(led, node.id, "two lead in {era_and_term:?}");
+                assert_eq!(led, node.id, "two leaders in {era_and_term:?}");
             }
             Effect::Committed => {
                 let committed = node.group.as_ref().unwrap().committed();
@@ -336,7 +336,7 @@ impl World {
         }
         let found = self.nodes[at].entries.get(&key).copied().unwrap_or(Version::ZERO);
         let observed = self.observed.get(&key).copied().unwrap_or(Version::ZERO);
-        assert!(found >= observed, "{at} serves {key} as of {found:?}, known is {observed:?}");
+        assert!(found >= observed, "{at} serves {key} as of {found:?}, older than {observed:?}");
         self.reads += 1;
         self.observe(key, found);
     }
@@ -425,13 +425,13 @@ impl World {
 
     fn check(&self) {
         let serving = (0..NODES).filter(|at| self.serves(*at)).count();
-        assert!(serving <= 1, "{serving} serve under a lease");
+        assert!(serving <= 1, "{serving} leaders serve under a lease");
         for (a, b) in (0..NODES).flat_map(|a| (0..a).map(move |b| (a, b))) {
             let (a, b) = (&self.nodes[a], &self.nodes[b]);
             if let (Some(x), Some(y)) = (&a.group, &b.group)
                 && x.last() == y.last()
             {
-                assert_eq!(a.entries, b.entries, "equal last, other contents");
+                assert_eq!(a.entries, b.entries, "same last version, different entries");
             }
         }
     }
