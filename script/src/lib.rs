@@ -4,14 +4,12 @@
 //! [`Host`] executes the commands that a script calls, and decides when time is up.
 
 mod deprecated;
-mod dialect;
 mod header;
-mod lexer;
 mod libraries;
 mod luau;
 mod machine;
-mod nesting;
 mod number;
+mod preprocess;
 mod reply;
 mod run;
 #[cfg(test)]

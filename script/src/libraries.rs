@@ -4,11 +4,11 @@ mod adapters;
 mod arguments;
 mod base;
 mod bit;
+mod cjson;
+mod cmsgpack;
 mod json;
-mod json_decode;
 mod json_encode;
 mod msgpack_pack;
-mod msgpack_unpack;
 mod redis;
 mod structs;
 
@@ -39,7 +39,7 @@ const FUNCTIONS: &[(&str, Function)] = &[
     ("redis.set_repl", redis::set_repl),
     ("redis.acl_check_cmd", redis::acl_check_cmd),
     ("cjson.encode", json_encode::encode),
-    ("cjson.decode", json_decode::decode),
+    ("cjson.decode", cjson::decode),
     ("cjson.encode_sparse_array", json::sparse_array),
     ("cjson.encode_max_depth", |stack, run| json::depth(stack, &mut run.json.encode_depth)),
     ("cjson.decode_max_depth", |stack, run| json::depth(stack, &mut run.json.decode_depth)),
@@ -53,9 +53,9 @@ const FUNCTIONS: &[(&str, Function)] = &[
     }),
     ("prelude.swap_json_settings", json::swap_settings),
     ("cmsgpack.pack", msgpack_pack::pack),
-    ("cmsgpack.unpack", msgpack_unpack::all),
-    ("cmsgpack.unpack_one", msgpack_unpack::one),
-    ("cmsgpack.unpack_limit", msgpack_unpack::limited),
+    ("cmsgpack.unpack", cmsgpack::all),
+    ("cmsgpack.unpack_one", cmsgpack::one),
+    ("cmsgpack.unpack_limit", cmsgpack::limited),
     ("struct.pack", structs::pack),
     ("struct.unpack", structs::unpack),
     ("struct.size", structs::size),

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::thread;
 
-use crate::nesting::{self, LINKS_MAX};
+use crate::preprocess::nesting::{self, LINKS_MAX};
 use crate::{Host, Input, Machine, STACK_BYTES};
 
 const TOO_DEEP: &str = "nests more than 3000 operators";

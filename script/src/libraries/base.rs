@@ -4,8 +4,8 @@ use std::ffi::CStr;
 
 use super::arguments::{Results, integer, require, result, text};
 use crate::luau::{Stack, Value};
+use crate::preprocess::{dialect, nesting};
 use crate::run::{NativeError, Run};
-use crate::{dialect, nesting};
 
 /// Maximum size of a script: nothing else limits the compiler's time and memory.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;

@@ -30,7 +30,7 @@ keep_only(numbers, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod f
 keep_only(coroutine, "create resume running status wrap yield")
 keep_only(os, "clock")
 
--- What dialect.rs writes in place of `arg` and `#`.
+-- What preprocess/dialect.rs writes in place of `arg` and `#`.
 globals.__pack = pack
 globals.__length = setmetatable({}, freeze({ __pow = function(_, value) return length(value) end }))
 

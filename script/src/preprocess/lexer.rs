@@ -3,7 +3,7 @@
 //! The tokens need to match Luau's only in valid code: after a syntax error no tree is walked.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Token {
+pub(super) enum Token {
     /// A name, a number, or a keyword that is not listed here.
     Word,
     String,
@@ -23,7 +23,7 @@ pub(crate) enum Token {
 }
 
 /// Takes the next token off `code`, skipping spaces and comments. Returns it with its text.
-pub(crate) fn next_token<'a>(
+pub(super) fn next_token<'a>(
     code: &mut &'a [u8],
     is_in_interpolation: bool,
 ) -> Option<(Token, &'a [u8])> {

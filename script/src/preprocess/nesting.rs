@@ -6,7 +6,7 @@
 //! expose the tree, so this module computes from the tokens an upper bound of the links above any
 //! operand.
 
-use crate::lexer::{Token, next_token};
+use super::lexer::{Token, next_token};
 
 /// Maximum number of links above one operand. Luau itself allows 1000 in one chain.
 pub(crate) const LINKS_MAX: usize = 3000;

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::lexer::{Token, next_token};
+use super::lexer::{Token, next_token};
 
 /// Longer code is not optimized. Constant folding takes time and memory quadratic in the length,
 /// and no other limit covers it.

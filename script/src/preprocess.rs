@@ -1,0 +1,5 @@
+//! The passes over a script's source before Luau compiles it.
+
+pub(crate) mod dialect;
+mod lexer;
+pub(crate) mod nesting;
