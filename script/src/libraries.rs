@@ -6,9 +6,6 @@ mod base;
 mod bit;
 mod cjson;
 mod cmsgpack;
-mod json;
-mod json_encode;
-mod msgpack_pack;
 mod redis;
 mod structs;
 
@@ -38,24 +35,24 @@ const FUNCTIONS: &[(&str, Function)] = &[
     ("redis.setresp", redis::setresp),
     ("redis.set_repl", redis::set_repl),
     ("redis.acl_check_cmd", redis::acl_check_cmd),
-    ("cjson.encode", json_encode::encode),
+    ("cjson.encode", cjson::encode),
     ("cjson.decode", cjson::decode),
-    ("cjson.encode_sparse_array", json::sparse_array),
-    ("cjson.encode_max_depth", |stack, run| json::depth(stack, &mut run.json.encode_depth)),
-    ("cjson.decode_max_depth", |stack, run| json::depth(stack, &mut run.json.decode_depth)),
-    ("cjson.encode_number_precision", json::precision),
-    ("cjson.encode_keep_buffer", |stack, run| json::switch(stack, &mut run.json.keeps_buffer)),
+    ("cjson.encode_sparse_array", cjson::sparse_array),
+    ("cjson.encode_max_depth", |stack, run| cjson::depth(stack, &mut run.json.encode_depth)),
+    ("cjson.decode_max_depth", |stack, run| cjson::depth(stack, &mut run.json.decode_depth)),
+    ("cjson.encode_number_precision", cjson::precision),
+    ("cjson.encode_keep_buffer", |stack, run| cjson::switch(stack, &mut run.json.keeps_buffer)),
     ("cjson.encode_invalid_numbers", |stack, run| {
-        json::switch(stack, &mut run.json.encodes_invalid)
+        cjson::switch(stack, &mut run.json.encodes_invalid)
     }),
     ("cjson.decode_invalid_numbers", |stack, run| {
-        json::switch(stack, &mut run.json.decodes_invalid)
+        cjson::switch(stack, &mut run.json.decodes_invalid)
     }),
-    ("prelude.swap_json_settings", json::swap_settings),
-    ("cmsgpack.pack", msgpack_pack::pack),
-    ("cmsgpack.unpack", cmsgpack::all),
-    ("cmsgpack.unpack_one", cmsgpack::one),
-    ("cmsgpack.unpack_limit", cmsgpack::limited),
+    ("prelude.swap_json_settings", cjson::swap_settings),
+    ("cmsgpack.pack", cmsgpack::pack),
+    ("cmsgpack.unpack", cmsgpack::unpack),
+    ("cmsgpack.unpack_one", cmsgpack::unpack_one),
+    ("cmsgpack.unpack_limit", cmsgpack::unpack_limit),
     ("struct.pack", structs::pack),
     ("struct.unpack", structs::unpack),
     ("struct.size", structs::size),

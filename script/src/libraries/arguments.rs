@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use crate::luau::{Stack, Value};
-use crate::number::{format_g, truncated};
-use crate::run::NativeError;
+use crate::number::{exact_integer, format_g, truncated};
+use crate::run::{NativeError, Run};
 
 /// How many of the top stack values a function returns.
 pub(super) type Results = Result<usize, NativeError>;
@@ -43,6 +43,26 @@ pub(super) fn text(stack: &Stack, index: usize) -> Result<Cow<'_, [u8]>, NativeE
 /// Raises an error about the argument at `index` unless the condition holds, like `luaL_argcheck`.
 pub(super) fn require(holds: bool, index: usize, why: &str) -> Result<(), NativeError> {
     if holds { Ok(()) } else { Err(NativeError::Argument(index, why.to_owned())) }
+}
+
+/// Returns the number of keys of a table, and the highest key if all are positive integers.
+pub(super) fn count_keys(
+    stack: &mut Stack,
+    table: usize,
+    run: &mut Run<'_>,
+) -> Result<(usize, Option<usize>), NativeError> {
+    let (mut keys, mut highest) = (0, Some(0));
+    stack.for_pairs(table, |stack, key| {
+        let number = if let Value::Number(number @ 1.0..) = stack.at(key) {
+            exact_integer(number)
+        } else {
+            None
+        };
+        highest = highest.zip(number).map(|(highest, number)| highest.max(number as usize));
+        keys += 1;
+        run.check_limits(stack, 0)
+    })?;
+    Ok((keys, highest))
 }
 
 fn expected(stack: &Stack, index: usize, wanted: &str) -> NativeError {

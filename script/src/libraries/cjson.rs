@@ -1,14 +1,133 @@
-//! `cjson.decode`. Unlike a strict JSON parser, it accepts any bytes in strings and any number that
-//! `strtod` reads.
+//! The `cjson` library: encoding, decoding and settings.
 
-use super::arguments::{Results, require, text};
+use std::ops::RangeInclusive;
+
+use super::arguments::{Results, count_keys, integer_or, require, result, text};
 use crate::luau::{Stack, Value};
-use crate::number::parse_leading_number;
-use crate::run::{DEPTH_MAX, NativeError, Run};
+use crate::number::{format_g, parse_leading_number};
+use crate::run::{DEPTH_MAX, JsonSettings, NativeError, Run};
+
+/// Bytes of a string that are encoded per step.
+const STEP_BYTES: usize = 4096;
 
 const WORDS: [(&[u8], Value<'static>); 3] =
     [(b"true", Value::Boolean(true)), (b"false", Value::Boolean(false)), (b"null", Value::Null)];
 
+/// The highest value of a numeric setting.
+const SETTING_MAX: i64 = i32::MAX as i64;
+
+pub(super) fn encode(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    require(stack.top() == 1, 1, "expected 1 argument")?;
+    let mut encoder = Encoder { run, out: Vec::new() };
+    encoder.encode_top(stack, 1)?;
+    result(stack, Value::Text(&encoder.out))
+}
+
+struct Encoder<'a, 'r> {
+    run: &'a mut Run<'r>,
+    out: Vec<u8>,
+}
+
+impl Encoder<'_, '_> {
+    /// Writes the top value of the stack.
+    fn encode_top(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+        self.run.check_limits(stack, self.out.len())?;
+        match stack.last() {
+            Value::Nil | Value::Null => self.out.extend(b"null"),
+            Value::Boolean(true) => self.out.extend(b"true"),
+            Value::Boolean(false) => self.out.extend(b"false"),
+            Value::Number(number) => self.out.extend(self.number(number)?.bytes()),
+            Value::Text(text) => self.string(stack, text)?,
+            Value::Table => self.table(stack, depth)?,
+            Value::Other(name) => return Err(cannot_serialize(name, "type not supported")),
+        }
+        Ok(())
+    }
+
+    fn number(&self, number: f64) -> Result<String, NativeError> {
+        match (number.is_finite(), self.run.json.encodes_invalid) {
+            (false, 0) => Err(cannot_serialize("number", "must not be NaN or Inf")),
+            (false, 2) => Ok("null".to_owned()),
+            _ if number.is_nan() => Ok("nan".to_owned()),
+            _ => Ok(format_g(number, self.run.json.precision)),
+        }
+    }
+
+    fn string(&mut self, stack: &Stack, text: &[u8]) -> Result<(), NativeError> {
+        self.out.push(b'"');
+        for chunk in text.chunks(STEP_BYTES) {
+            self.run.check_limits(stack, self.out.len())?;
+            for &byte in chunk {
+                match byte {
+                    b'"' | b'\\' | b'/' => self.out.extend([b'\\', byte]),
+                    8..=10 | 12 | 13 => self.out.extend([b'\\', b"btn fr"[usize::from(byte - 8)]]),
+                    ..b' ' | 127 => self.out.extend(format!("\\u{byte:04x}").bytes()),
+                    _ => self.out.push(byte),
+                }
+            }
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+
+    fn table(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+        if depth > self.run.json.encode_depth.min(DEPTH_MAX) {
+            return Err(NativeError::Text(format!(
+                "Cannot serialise, excessive nesting ({depth})"
+            )));
+        }
+        let [converts, ratio, safe] = self.run.json.sparse;
+        match count_keys(stack, stack.top(), self.run)? {
+            (keys @ 1.., Some(length)) if ratio == 0 || length <= safe.max(keys * ratio) => {
+                self.array(stack, length, depth + 1)
+            }
+            (1.., Some(_)) if converts == 0 => {
+                Err(cannot_serialize("table", "excessively sparse array"))
+            }
+            _ => self.object(stack, depth + 1),
+        }
+    }
+
+    fn array(&mut self, stack: &mut Stack, length: usize, depth: usize) -> Result<(), NativeError> {
+        let table = stack.top();
+        for number in 1..=length {
+            self.out.push(if number == 1 { b'[' } else { b',' });
+            stack.push_item(table, number);
+            self.encode_top(stack, depth)?;
+            stack.truncate(table);
+        }
+        self.out.push(b']');
+        Ok(())
+    }
+
+    fn object(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+        self.out.push(b'{');
+        let mut comma = None;
+        stack.for_pairs(stack.top(), |stack, key| {
+            self.out.extend(comma.replace(b','));
+            match stack.at(key) {
+                Value::Text(name) => self.string(stack, name)?,
+                Value::Number(number) => self.string(stack, self.number(number)?.as_bytes())?,
+                key => {
+                    return Err(cannot_serialize(
+                        key.type_name(),
+                        "table key must be a number or string",
+                    ));
+                }
+            }
+            self.out.push(b':');
+            self.encode_top(stack, depth)
+        })?;
+        self.out.push(b'}');
+        Ok(())
+    }
+}
+
+fn cannot_serialize(what: &str, why: &str) -> NativeError {
+    NativeError::Text(format!("Cannot serialise {what}: {why}"))
+}
+
+/// Unlike a strict JSON parser, it accepts any bytes in strings and any number that `strtod` reads.
 pub(super) fn decode(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     require(stack.top() == 1, 1, "expected 1 argument")?;
     let json = text(stack, 1)?.into_owned();
@@ -177,4 +296,75 @@ impl Decoder<'_, '_> {
 
 fn mismatch(wanted: &str, found: &str, at: usize) -> NativeError {
     NativeError::Text(format!("Expected {wanted} but found {found} at character {}", at + 1))
+}
+
+// The settings. Each function applies its arguments, and returns the current setting.
+
+/// For the instances of `cjson.new`: returns the settings as a string, and replaces them with those
+/// of such a string, or with the defaults.
+pub(super) fn swap_settings(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let mut new = JsonSettings::default();
+    if let Value::Text(packed) = stack.at(1) {
+        for (field, bytes) in fields(&mut new).into_iter().zip(packed.as_chunks().0) {
+            *field = usize::from_le_bytes(*bytes);
+        }
+    }
+    let mut old = std::mem::replace(&mut run.json, new);
+    result(stack, Value::Text(fields(&mut old).map(|field| field.to_le_bytes()).as_flattened()))
+}
+
+fn fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
+    let [converts, ratio, safe] = &mut settings.sparse;
+    [
+        converts,
+        ratio,
+        safe,
+        &mut settings.encode_depth,
+        &mut settings.decode_depth,
+        &mut settings.precision,
+        &mut settings.encodes_invalid,
+        &mut settings.decodes_invalid,
+        &mut settings.keeps_buffer,
+    ]
+}
+
+pub(super) fn sparse_array(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    let [converts, ratio, safe] = &mut run.json.sparse;
+    // Pad with nils, so that a pushed result is not mistaken for an argument.
+    (0..3).for_each(|_| stack.push(Value::Nil));
+    Ok(switch(stack, converts)?
+        + count(stack, 2, 0..=SETTING_MAX, ratio)?
+        + count(stack, 3, 0..=SETTING_MAX, safe)?)
+}
+
+pub(super) fn depth(stack: &mut Stack, setting: &mut usize) -> Results {
+    count(stack, 1, 1..=SETTING_MAX, setting)
+}
+
+pub(super) fn precision(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+    count(stack, 1, 1..=14, &mut run.json.precision)
+}
+
+pub(super) fn switch(stack: &mut Stack, setting: &mut usize) -> Results {
+    *setting = match stack.at(1) {
+        Value::Nil => *setting,
+        Value::Boolean(false) | Value::Text(b"off") => 0,
+        Value::Boolean(true) | Value::Text(b"on") => 1,
+        Value::Text(b"null") => 2,
+        _ => return Err(NativeError::Argument(1, "invalid option".to_owned())),
+    };
+    result(stack, [Value::Boolean(false), Value::Boolean(true), Value::Text(b"null")][*setting])
+}
+
+fn count(
+    stack: &mut Stack,
+    index: usize,
+    range: RangeInclusive<i64>,
+    setting: &mut usize,
+) -> Results {
+    let given = integer_or(stack, index, *setting as i64)?;
+    let why = format!("expected integer between {} and {}", range.start(), range.end());
+    require(range.contains(&given), index, &why)?;
+    *setting = given as usize;
+    result(stack, Value::Number(given as f64))
 }
