@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use log::LevelFilter;
+use piccolo_program::logger::LogFormat;
 
 pub use error::ConfigError;
 pub use flags::{Flags, Settings};
@@ -70,8 +71,21 @@ impl Config {
     ///
     /// The first error found, as one line that says what to do.
     pub fn load(flags: Flags) -> Result<Self, ConfigError> {
-        let lower = flags.config.as_deref().map(file::read).transpose()?.unwrap_or_default();
-        Self::of(flags.settings.over(lower))
+        Self::load_with_log_format(flags, None).map(|(config, _)| config)
+    }
+
+    /// As [`Self::load`], and also merges `--log-format` with the file.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load`].
+    pub fn load_with_log_format(
+        flags: Flags,
+        log_format: Option<LogFormat>,
+    ) -> Result<(Self, LogFormat), ConfigError> {
+        let from_file = flags.config.as_deref().map(file::read_with_log_format).transpose()?;
+        let (lower, lower_format) = from_file.unwrap_or_default();
+        Ok((Self::of(flags.settings.over(lower))?, log_format.or(lower_format).unwrap_or_default()))
     }
 }
 

@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use log::LevelFilter;
 use piccolo_core::shard::{Acks, MigrationBudget};
+use piccolo_program::logger::LogFormat;
 use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
@@ -167,10 +168,25 @@ impl Config {
     ///
     /// All missing flags, or the first invalid setting, in one line that says what to do.
     pub fn load(flags: ServeFlags, cores: usize) -> Result<Self, ConfigError> {
-        let lower = flags.config.as_deref().map(file::read).transpose()?.unwrap_or_default();
+        Self::load_with_log_format(flags, None, cores).map(|(config, _)| config)
+    }
+
+    /// As [`Self::load`], and also merges `--log-format` with the file.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load`].
+    pub fn load_with_log_format(
+        flags: ServeFlags,
+        log_format: Option<LogFormat>,
+        cores: usize,
+    ) -> Result<(Self, LogFormat), ConfigError> {
+        let from_file = flags.config.as_deref().map(file::read_with_log_format).transpose()?;
+        let (lower, lower_format) = from_file.unwrap_or_default();
         let settings = flags.settings.over(lower);
         let attempt = || Self::from_settings(settings.clone(), cores);
-        if flags.print_config { attempt() } else { system::retry_transient(attempt) }
+        let config = if flags.print_config { attempt() } else { system::retry_transient(attempt) };
+        Ok((config?, log_format.or(lower_format).unwrap_or_default()))
     }
 }
 

@@ -4,13 +4,14 @@
 use std::io::{Stdout, Write};
 use std::process::ExitCode;
 
+use clap::CommandFactory;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser};
 use piccolo_cli::{CliError, terminal};
 use piccolo_engine::cli::{self, Cli, Command, dev};
 use piccolo_engine::config::{Config, ServeFlags};
 use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
-use piccolo_program::{logger, variables};
+use piccolo_program::logger::{self, LogFormat};
+use piccolo_program::variables;
 use piccolo_store::allocator::Allocator;
 
 const PROGRAM: &str = "piccolo";
@@ -20,8 +21,8 @@ static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     let mut out = std::io::stdout();
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+    let (cli, log_format) = match LogFormat::parse_with::<Cli>() {
+        Ok(parsed) => parsed,
         Err(help_or_version) if !help_or_version.use_stderr() => {
             return to_exit_code(write!(out, "{help_or_version}").map_err(CliError::Output));
         }
@@ -38,7 +39,7 @@ fn main() -> ExitCode {
         }
     };
     to_exit_code(match cli.command {
-        Command::Serve(flags) => return serve(*flags, &mut out),
+        Command::Serve(flags) => return serve(*flags, log_format, &mut out),
         Command::Dev(flags) => return dev(flags, &mut out),
         Command::Status(flags) => {
             match piccolo_cli::status::run(&flags, terminal::is_colored(), &mut out) {
@@ -84,17 +85,18 @@ fn dev(flags: dev::DevFlags, out: &mut Stdout) -> ExitCode {
     code
 }
 
-fn serve(flags: ServeFlags, out: &mut Stdout) -> ExitCode {
+fn serve(flags: ServeFlags, log_format: Option<LogFormat>, out: &mut Stdout) -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let print_config = flags.print_config;
-    let config = match Config::load(flags, cores) {
-        Ok(config) => config,
+    let (config, log_format) = match Config::load_with_log_format(flags, log_format, cores) {
+        Ok(loaded) => loaded,
         Err(error) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
     };
-    logger::start(config.log_level);
+    let _flush = logger::start_nonblocking(config.log_level, log_format);
     variables::warn_of_misspelt::<ServeFlags>("PICCOLO_");
     if print_config {
-        return to_exit_code(write!(out, "{}", config.to_toml()).map_err(CliError::Output));
+        let toml = config.to_toml() + &log_format.to_toml();
+        return to_exit_code(write!(out, "{toml}").map_err(CliError::Output));
     }
     match piccolo_engine::io::serve(&config) {
         Ok(()) => ExitCode::SUCCESS,

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use crate::logger;
 use crate::text::escaped;
 
 pub use crate::deprecated::exit::*;
@@ -10,9 +11,13 @@ pub use crate::deprecated::exit::*;
 /// Exit code for a usage error.
 pub const USAGE: u8 = 2;
 
-/// Prints `program: message` as one line on standard error, and returns the exit code.
+/// Prints `program: message` as one line on standard error, after any queued log lines, and
+/// returns the exit code.
 pub fn fail(program: &str, message: &str, code: u8) -> ExitCode {
-    print_stderr(&format!("{program}: {}\n", escaped(message)));
+    let line = format!("{program}: {}\n", escaped(message));
+    if !logger::write_fatal(program, message, &line) {
+        print_stderr(&line);
+    }
     ExitCode::from(code)
 }
 

@@ -1,87 +1,251 @@
-//! The logger, which writes lines to standard error.
+//! The log on standard error: a [`tracing`] subscriber that never blocks the logging thread.
+//!
+//! ```text
+//! tracing::info!(..) --> one line of text or JSON --> bounded queue --> thread "logger" --> stderr
+//! ```
 
-use std::fmt;
-use std::io::Write;
-use std::time::{SystemTime, UNIX_EPOCH};
+mod format;
+mod queue;
 
-use log::{LevelFilter, Log, Metadata, Record};
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::fmt::{self, Write as _};
+use std::io::{self, Write as _};
+use std::panic;
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Duration;
 
-use crate::text::escaped;
+use log::LevelFilter;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_log::{AsTrace, NormalizeEvent};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
 
-/// Writes each record as `TIME LEVEL TEXT` to standard error, where a supervisor collects it.
+pub use format::LogFormat;
+use queue::Queue;
+
+/// How long an exiting process waits for standard error to take the queued lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The queue of this process, once [`start_nonblocking`] has run.
+static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
+
+/// Writes the queued lines when it is dropped. `main` keeps it until it returns.
 #[derive(Debug)]
-struct Logger;
+#[must_use = "lines that are queued at exit are lost without it"]
+pub struct FlushGuard(());
 
-/// Starts logging records at `level` or more severe. Only the first call has an effect.
-pub fn start(level: LevelFilter) {
-    if log::set_logger(&Logger).is_ok() {
-        log::set_max_level(level);
-    }
-}
-
-impl Log for Logger {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.level() <= log::max_level()
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "log timestamps do not affect behavior")]
-    fn log(&self, record: &Record<'_>) {
-        if !self.enabled(record.metadata()) {
-            return;
+impl Drop for FlushGuard {
+    fn drop(&mut self) {
+        if let Some(queue) = QUEUE.get() {
+            queue.flush(FLUSH_TIMEOUT);
         }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let time = Utc { millis: since.as_millis() as u64 };
-        let text = escaped(&record.args().to_string());
-        let line = format!("{time} {:5} {text}\n", record.level());
-        // If standard error fails, there is nowhere to report it.
-        std::io::stderr().write_all(line.as_bytes()).unwrap_or_default();
-    }
-
-    fn flush(&self) {}
-}
-
-/// A timestamp, displayed in RFC 3339 format.
-struct Utc {
-    millis: u64,
-}
-
-impl fmt::Display for Utc {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (day, millis) = (self.millis / 86_400_000, self.millis % 86_400_000);
-        let (year, month, date) = civil_from_days(day);
-        let (hour, minute) = (millis / 3_600_000, millis / 60_000 % 60);
-        let (second, milli) = (millis / 1000 % 60, millis % 1000);
-        write!(f, "{year}-{month:02}-{date:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
     }
 }
 
-/// Converts days since 1970 to year, month and day (source: Hinnant, "chrono-Compatible Low-Level
-/// Date Algorithms", `civil_from_days`).
-fn civil_from_days(day: u64) -> (u64, u64, u64) {
-    let day = day + 719_468;
-    let (era, of_era) = (day / 146_097, day % 146_097);
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let date = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (year + era * 400 + u64::from(month <= 2), month, date)
+/// Starts logging records at `level` or more severe, through a queue. While standard error is
+/// blocked and the queue is full, lines are dropped and counted. Only the first start counts.
+pub fn start_nonblocking(level: LevelFilter, format: LogFormat) -> FlushGuard {
+    let queue = Arc::new(Queue::new(format));
+    let (producer, consumer) = (queue.clone(), queue.clone());
+    let writer = thread::Builder::new().name("logger".into());
+    if writer.spawn(move || consumer.write_forever(io::stderr())).is_err() {
+        // The program cannot start its other threads either, and will report that.
+        install(level, LineLayer { format, output: write_blocking });
+    } else if install(level, LineLayer { format, output: move |line| producer.push(line) }) {
+        flush_on_panic(QUEUE.get_or_init(|| queue));
+    }
+    FlushGuard(())
+}
+
+/// Starts logging text, which the logging thread writes itself. For programs that may block on
+/// standard error. Only the first start counts.
+pub fn start(level: LevelFilter) {
+    install(level, LineLayer { format: LogFormat::Text, output: write_blocking });
+}
+
+/// Writes a fatal error after the queued lines: `text` itself, or a record of `message` in a JSON
+/// log. Returns `false` if there is no queue.
+pub(crate) fn write_fatal(program: &str, message: &str, text: &str) -> bool {
+    let Some(queue) = QUEUE.get() else { return false };
+    queue.push_fatal(match queue.format {
+        LogFormat::Text => text.to_owned(),
+        LogFormat::Json => LogFormat::Json.line(Level::ERROR, program, message),
+    });
+    queue.flush(FLUSH_TIMEOUT);
+    true
+}
+
+/// Installs the global subscriber, which also gets the records of crates that use `log`.
+fn install(level: LevelFilter, layer: LineLayer<impl Fn(String) + Send + Sync + 'static>) -> bool {
+    tracing_subscriber::registry().with(layer).with(level.as_trace()).try_init().is_ok()
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the output of a `LineLayer`")]
+fn write_blocking(line: String) {
+    // If standard error fails, there is nowhere to report it.
+    io::stderr().write_all(line.as_bytes()).unwrap_or_default();
+}
+
+/// A panic may abort the process without dropping the [`FlushGuard`].
+fn flush_on_panic(queue: &'static Queue) {
+    let previous = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        if queue.format == LogFormat::Json {
+            let thread = thread::current();
+            let mut message = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));
+            let backtrace = Backtrace::capture();
+            if backtrace.status() == BacktraceStatus::Captured {
+                write!(message, "\n{backtrace}").unwrap_or_default();
+            }
+            queue.push_fatal(LogFormat::Json.line(Level::ERROR, "panic", &message));
+        }
+        // On a blocked standard error the previous hook would hang, and prevent the abort.
+        if queue.flush(FLUSH_TIMEOUT) && queue.format == LogFormat::Text {
+            previous(panic);
+        }
+    }));
+}
+
+/// Formats each event as one line, and passes the line to `output`.
+struct LineLayer<F> {
+    format: LogFormat,
+    output: F,
+}
+
+impl<S: Subscriber, F: Fn(String) + 'static> Layer<S> for LineLayer<F> {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let from_log = event.normalized_metadata();
+        let metadata = from_log.as_ref().unwrap_or(event.metadata());
+        let mut message = Message(String::new());
+        event.record(&mut message);
+        (self.output)(self.format.line(*metadata.level(), metadata.target(), &message.0));
+    }
+}
+
+/// An event's message, followed by its other fields as ` name=value`.
+struct Message(String);
+
+impl Visit for Message {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        match field.name() {
+            "message" => write!(self.0, "{value:?}"),
+            // The metadata of a `log` record.
+            name if name.starts_with("log.") => Ok(()),
+            name => write!(self.0, " {name}={value:?}"),
+        }
+        .unwrap_or_default();
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::process::{self, Command};
+    use std::{env, str};
+
+    use serde_json::Value;
+
     use super::*;
+    use crate::exit::fail;
+
+    /// Holds the log format in the child process of [`stderr_of`].
+    const CHILD_VARIABLE: &str = "LOGGER_TEST_CHILD";
+    /// Enough lines that some are still queued when the child exits.
+    const LINES: usize = 2000;
+
+    /// Runs the calling test again as a process, which calls `child` and exits at once.
+    fn stderr_of(format: LogFormat, child: fn(LogFormat)) -> Vec<String> {
+        if let Ok(format) = env::var(CHILD_VARIABLE) {
+            child(format.parse().unwrap());
+            process::exit(0);
+        }
+        let mut command = Command::new(env::current_exe().unwrap());
+        command.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
+        command.env(CHILD_VARIABLE, format.to_string()).env_remove("RUST_BACKTRACE");
+        let stderr = command.output().unwrap().stderr;
+        str::from_utf8(&stderr).unwrap().lines().map(str::to_owned).collect()
+    }
+
+    fn start_and_log(format: LogFormat) -> FlushGuard {
+        let guard = start_nonblocking(LevelFilter::Info, format);
+        (0..LINES).for_each(|number| tracing::info!("line {number}"));
+        guard
+    }
+
+    /// Checks the lines of [`start_and_log`], and returns the lines after them.
+    fn after_log(lines: &[String]) -> &[String] {
+        for (number, line) in lines[..LINES].iter().enumerate() {
+            let message = format!("line {number}");
+            assert!(line.trim_end_matches("\"}").ends_with(&message), "{line}");
+        }
+        &lines[LINES..]
+    }
+
+    fn only_record(lines: &[String]) -> Value {
+        let [line] = lines else { panic!("{lines:?}") };
+        serde_json::from_str(line).unwrap()
+    }
+
+    fn without_times(lines: &[String]) -> Vec<&str> {
+        lines.iter().map(|line| line.split_once(' ').unwrap().1).collect()
+    }
 
     #[test]
-    fn times_are_dates_of_the_calendar() {
-        for (seconds, date) in [
-            (0, "1970-01-01T00:00:00.007Z"),
-            (951_782_400, "2000-02-29T00:00:00.007Z"),
-            (1_795_422_313, "2026-11-23T08:25:13.007Z"),
-            (4_107_542_399, "2100-02-28T23:59:59.007Z"),
-            (4_107_542_400, "2100-03-01T00:00:00.007Z"),
-        ] {
-            assert_eq!(Utc { millis: seconds * 1000 + 7 }.to_string(), date);
-        }
+    fn a_normal_exit_writes_every_line() {
+        let lines = stderr_of(LogFormat::Text, |format| drop(start_and_log(format)));
+        assert!(after_log(&lines).is_empty());
+    }
+
+    #[test]
+    fn a_fatal_error_follows_the_last_line() {
+        let child = |format| {
+            let _guard = start_and_log(format);
+            fail("tool", "no disk", 1);
+            process::exit(1);
+        };
+        assert_eq!(after_log(&stderr_of(LogFormat::Text, child)), ["tool: no disk"]);
+        let record = only_record(after_log(&stderr_of(LogFormat::Json, child)));
+        assert_eq!([&record["level"], &record["message"]], ["ERROR", "no disk"]);
+    }
+
+    #[test]
+    fn a_panic_that_does_not_unwind_follows_the_last_line() {
+        let child = |format| {
+            let _guard = start_and_log(format);
+            let hook = panic::take_hook();
+            panic::set_hook(Box::new(move |panic| {
+                hook(panic);
+                process::exit(1);
+            }));
+            panic!("a bug");
+        };
+        assert!(after_log(&stderr_of(LogFormat::Text, child)).contains(&"a bug".to_owned()));
+        let record = only_record(after_log(&stderr_of(LogFormat::Json, child)));
+        assert!(record["message"].as_str().unwrap().ends_with("\na bug"), "{record}");
+    }
+
+    #[test]
+    fn the_blocking_logger_filters_records_of_tracing_and_log_and_needs_no_flush() {
+        let lines = stderr_of(LogFormat::Text, |_| {
+            start(LevelFilter::Info);
+            start(LevelFilter::Trace);
+            tracing::warn!(slot = 7, "shown");
+            tracing::debug!("hidden");
+            log::info!("from log");
+            log::debug!("hidden");
+        });
+        assert_eq!(without_times(&lines), ["WARN  shown slot=7", "INFO  from log"]);
+    }
+
+    #[test]
+    fn the_target_is_the_module_that_logs() {
+        let lines = stderr_of(LogFormat::Json, |format| {
+            let _guard = start_nonblocking(LevelFilter::Info, format);
+            tracing::info!("from tracing");
+            log::info!("from log");
+        });
+        assert_eq!(only_record(&lines[..1])["target"], module_path!());
+        assert_eq!(only_record(&lines[1..])["target"], module_path!());
     }
 }

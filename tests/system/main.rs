@@ -32,6 +32,7 @@ mod import;
 mod keys;
 mod kubernetes;
 mod loadgen;
+mod logging;
 mod long_values;
 mod membership;
 mod native;

@@ -111,7 +111,7 @@ fn runaway_scripts_are_aborted_with_the_reason() {
         assert_eq!(eval_in_time(&mut client, "return #('x'):rep(2^24)"), Reply::Integer(1 << 24));
     }
     assert!(node.running().resident_bytes_peak() < 600 << 20);
-    assert!(node.running().printed().contains("in database 0 hit a limit, and its writes were"));
+    node.running().wait_for_output("in database 0 hit a limit, and its writes were");
 }
 
 #[test]

@@ -3,10 +3,13 @@
 use std::path::Path;
 
 use piccolo_program::config_file::{self, FileError, scalar};
+use piccolo_program::logger::LogFormat;
 use toml::Value;
 
 use super::error::ConfigError;
 use super::flags::Settings;
+
+type FileSettings = (Settings, Option<LogFormat>);
 
 /// Reads the settings in `file`.
 ///
@@ -14,6 +17,11 @@ use super::flags::Settings;
 ///
 /// The file is unreadable or not TOML, or has a key or value that no flag accepts.
 pub fn read(file: &Path) -> Result<Settings, ConfigError> {
+    read_with_log_format(file).map(|(settings, _)| settings)
+}
+
+/// As [`read`], and also returns the file's `log-format`.
+pub(super) fn read_with_log_format(file: &Path) -> Result<FileSettings, ConfigError> {
     let bytes = config_file::read(file)?;
     config_file::check_length(file, &bytes)?;
     parse(file, decode(file, &bytes)?)
@@ -32,8 +40,10 @@ fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, FileError> {
 }
 
 /// Parses the `text` of `file`.
-fn parse(file: &Path, text: &str) -> Result<Settings, ConfigError> {
-    config_file::parse(file, text, "cerializer", |key, value| as_flag(file, key, value).map(Some))
+fn parse(file: &Path, text: &str) -> Result<FileSettings, ConfigError> {
+    config_file::parse_with_log_format(file, text, "cerializer", |key, value| {
+        as_flag(file, key, value).map(Some)
+    })
 }
 
 /// Converts a key and its value to a flag. No setting is a switch, so booleans are rejected.
@@ -68,7 +78,7 @@ mod tests {
     use super::*;
 
     fn of(text: &str) -> Result<Settings, ConfigError> {
-        parse(Path::new("c.toml"), text)
+        parse(Path::new("c.toml"), text).map(|(settings, _)| settings)
     }
 
     fn refusal(text: &str) -> String {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser};
 use log::LevelFilter;
 use piccolo_program::byte_count::ByteCount;
+use piccolo_program::logger::LogFormat;
 use piccolo_program::manual::Manual;
 use piccolo_program::value::{address, level, whole};
 
@@ -30,6 +31,7 @@ pub struct Flags {
 
 /// Settings as given, before anything is checked. `docs/guide/rest.md` has them all.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
+#[command(arg = LogFormat::flag("CERIALIZER_LOG_FORMAT"))]
 pub struct Settings {
     /// Address to listen on for HTTP [default: 127.0.0.1:8080]
     #[arg(long, env = "CERIALIZER_LISTEN", value_name = "ADDR")]

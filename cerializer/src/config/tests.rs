@@ -91,6 +91,7 @@ fn an_invalid_value_is_refused_with_an_example() {
         ("--listen", "8080", "such as 127.0.0.1:8080"),
         ("--drain", "30s", "seconds, such as 30"),
         ("--log-level", "loud", "such as info"),
+        ("--log-format", "xml", "such as json"),
     ] {
         let error = command().try_get_matches_from([flag, value]).unwrap_err();
         assert!(one_line(&error).contains(example), "{}", one_line(&error));
@@ -100,13 +101,14 @@ fn an_invalid_value_is_refused_with_an_example() {
 #[test]
 fn the_printed_configuration_round_trips_without_secrets() {
     let config = config("--nodes a:1,b:2 --token hush --body-bytes-max 1m --log-level debug");
-    let printed = config.to_toml();
+    let printed = config.to_toml() + &LogFormat::Json.to_toml();
     assert!(!printed.contains("hush") && printed.contains("# token is set"), "{printed}");
     let file = std::env::temp_dir().join(format!("cerializer-{}.toml", std::process::id()));
     std::fs::write(&file, &printed).unwrap();
-    let again = Config::load(flags(&format!("--config {} --token hush", file.display())));
+    let line = format!("--config {} --token hush", file.display());
+    let again = Config::load_with_log_format(flags(&line), None);
     std::fs::remove_file(&file).unwrap();
-    assert_eq!(again, Ok(config));
+    assert_eq!(again, Ok((config, LogFormat::Json)));
     let secrets = ["token", "read-token", "node-password"];
     for name in setting_names::<Settings>().iter().filter(|name| !secrets.contains(&name.as_str()))
     {

@@ -4,10 +4,13 @@ use std::path::Path;
 
 use clap::{Args, Command};
 use piccolo_program::config_file::{self, FileError, scalar};
+use piccolo_program::logger::LogFormat;
 use toml::Value;
 
 use super::error::ConfigError;
 use super::flags::Settings;
+
+type FileSettings = (Settings, Option<LogFormat>);
 
 /// Reads the settings in `file`.
 ///
@@ -15,6 +18,11 @@ use super::flags::Settings;
 ///
 /// The file cannot be read or is not TOML, or has a key or value that no flag accepts.
 pub fn read(file: &Path) -> Result<Settings, ConfigError> {
+    read_with_log_format(file).map(|(settings, _)| settings)
+}
+
+/// As [`read`], and also returns the file's `log-format`.
+pub(super) fn read_with_log_format(file: &Path) -> Result<FileSettings, ConfigError> {
     let text = String::from_utf8(config_file::read(file)?).map_err(|_| FileError::Unreadable {
         file: file.to_owned(),
         reason: "it has to be saved as UTF-8".into(),
@@ -24,9 +32,9 @@ pub fn read(file: &Path) -> Result<Settings, ConfigError> {
 }
 
 /// Parses the `text` of `file`.
-fn parse(file: &Path, text: &str) -> Result<Settings, ConfigError> {
+fn parse(file: &Path, text: &str) -> Result<FileSettings, ConfigError> {
     let command = Settings::augment_args(Command::new("settings"));
-    config_file::parse(file, text, "piccolo serve", |key, value| {
+    config_file::parse_with_log_format(file, text, "piccolo serve", |key, value| {
         as_flag(file, key, value, is_switch(&command, key))
     })
 }
@@ -77,7 +85,7 @@ mod tests {
     use crate::config::{Pin, StartFlags};
 
     fn parse_text(text: &str) -> Result<Settings, ConfigError> {
-        parse(Path::new("p.toml"), text)
+        parse(Path::new("p.toml"), text).map(|(settings, _)| settings)
     }
 
     fn refusal(text: &str) -> String {

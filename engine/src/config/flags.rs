@@ -7,6 +7,7 @@ use clap::Args;
 use log::LevelFilter;
 use piccolo_core::shard::Acks;
 use piccolo_program::byte_count::ByteCount;
+use piccolo_program::logger::LogFormat;
 use piccolo_program::value::{level, whole};
 use piccolo_store::Policy;
 use piccolo_wal::SyncPolicy;
@@ -40,6 +41,7 @@ pub struct ServeFlags {
 /// Settings as given, before anything is checked. `docs/guide/configuration.md` has the unit, the
 /// default and the reason of each.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
+#[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
 pub struct Settings {
     /// Whether the node bootstraps a cluster or joins one.
     #[command(flatten)]

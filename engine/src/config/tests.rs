@@ -316,12 +316,23 @@ fn a_printed_configuration_has_every_key_but_no_password() {
     let printed = config("--create --requirepass hush --data-dir d --host 10.0.0.1").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
     let both = printed
+        + &LogFormat::default().to_toml()
         + &config("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m")
             .to_toml();
     let hidden = ["requirepass"];
     for word in setting_names::<Settings>().iter().filter(|word| !hidden.contains(&word.as_str())) {
         assert!(both.contains(&format!("{word} = ")), "{word}");
     }
+}
+
+#[test]
+fn the_log_format_of_a_flag_overrides_the_file() {
+    let file = TempFile::with_text("format", &LogFormat::Json.to_toml());
+    let with_file = format!("--create --config {}", file.0.display());
+    let format = |line, given| Config::load_with_log_format(flags(line), given, CORES).unwrap().1;
+    assert_eq!(format("--create", None), LogFormat::Text);
+    assert_eq!(format(&with_file, None), LogFormat::Json);
+    assert_eq!(format(&with_file, Some(LogFormat::Text)), LogFormat::Text);
 }
 
 /// The error of clap for a command line that it cannot parse.

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use crossbeam_queue::ArrayQueue;
-use log::Level;
 use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
+use tracing::Level;
 
 use super::doorbell::Doorbell;
 
@@ -86,8 +86,10 @@ impl Resolver {
     pub(super) fn answer(&mut self, now: Moment) -> Option<Vec<SocketAddr>> {
         let answers = self.answers.pop()?;
         for (name, answer) in self.names.iter().zip(&answers) {
-            if let Some((level, text)) = self.unresolved.record(now, name, answer) {
-                log::log!(level, "{text}");
+            match self.unresolved.record(now, name, answer) {
+                Some((Level::INFO, text)) => tracing::info!("{text}"),
+                Some((_, text)) => tracing::warn!("{text}"),
+                None => {}
             }
         }
         Some(answers.into_iter().flatten().flatten().collect())
@@ -100,14 +102,14 @@ impl Unresolved {
         match answer {
             Ok(addresses) => self.0.remove(name).map(|_| {
                 let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
-                (Level::Info, format!("the seed {name} is resolved now: {}", addresses.join(", ")))
+                (Level::INFO, format!("the seed {name} is resolved now: {}", addresses.join(", ")))
             }),
             Err(error) => self.0.entry(name.into()).or_default().allow(now).then(|| {
                 let text = format!(
                     "the seed {name} of --join cannot be resolved: {error} (retrying; logged once \
                      a minute)"
                 );
-                (Level::Warn, text)
+                (Level::WARN, text)
             }),
         }
     }
@@ -130,11 +132,11 @@ mod tests {
         let (level, text) = at(130, found()).unwrap();
         assert_eq!(
             (level, text.as_str()),
-            (Level::Info, "the seed a:1 is resolved now: 10.0.0.1:1")
+            (Level::INFO, "the seed a:1 is resolved now: 10.0.0.1:1")
         );
         assert_eq!(at(131, found()), None);
         let (level, text) = at(132, failed()).unwrap();
-        assert!(level == Level::Warn && text.contains("no such host"), "lost again: {text}");
+        assert!(level == Level::WARN && text.contains("no such host"), "lost again: {text}");
     }
 
     #[test]

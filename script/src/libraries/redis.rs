@@ -1,7 +1,8 @@
 //! The `redis` library: `redis.call` and its helpers.
 
-use log::Level;
 use piccolo_resp::double::Shortest;
+use tracing::Level;
+use tracing::level_filters::LevelFilter;
 
 use super::arguments::{Results, integer, result, text};
 use crate::luau::{Stack, Value};
@@ -97,13 +98,13 @@ pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     let level = match integer(stack, 1) {
         _ if stack.top() < 2 => Err("redis.log() requires two arguments or more."),
         Ok(level @ 0..4) => {
-            Ok([Level::Trace, Level::Debug, Level::Info, Level::Warn][level as usize])
+            Ok([Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN][level as usize])
         }
         Ok(_) => Err("Invalid debug level."),
         Err(_) => Err("First argument must be a number (log level)."),
     };
     let level = level.map_err(NativeError::Reply)?;
-    if log::log_enabled!(level) && run.lines_logged < LOG_LINES_MAX {
+    if level <= LevelFilter::current() && run.lines_logged < LOG_LINES_MAX {
         let mut line = Vec::new();
         for word in (2..=stack.top()).filter_map(|index| text(stack, index).ok()) {
             line.extend(b" ".iter().chain(&*word).take(LOG_BYTES_MAX - line.len()));
@@ -114,7 +115,14 @@ pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> Results {
         } else {
             ""
         };
-        log::log!(level, "script log{last}:{}", String::from_utf8_lossy(&line).escape_debug());
+        let line = format!("script log{last}:{}", String::from_utf8_lossy(&line).escape_debug());
+        // The macros of `tracing` need a constant level.
+        match level {
+            Level::TRACE => tracing::trace!("{line}"),
+            Level::DEBUG => tracing::debug!("{line}"),
+            Level::INFO => tracing::info!("{line}"),
+            _ => tracing::warn!("{line}"),
+        }
     }
     Ok(0)
 }

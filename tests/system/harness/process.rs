@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::io::{self, PipeReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -36,14 +37,26 @@ impl Process {
     #[track_caller]
     pub(crate) fn start(name: &str, mut command: Command, folder: &Path) -> Self {
         command.stdin(Stdio::null());
-        Self::spawn(name, command, folder)
+        Self::spawn(name, command, folder, None)
     }
 
     /// As [`Self::start`], but standard input stays open until [`Self::close_stdin`].
     #[track_caller]
     pub(crate) fn start_with_stdin(name: &str, mut command: Command, folder: &Path) -> Self {
         command.stdin(Stdio::piped());
-        Self::spawn(name, command, folder)
+        Self::spawn(name, command, folder, None)
+    }
+
+    /// As [`Self::start`], but standard error is a pipe, which the test may read.
+    #[track_caller]
+    pub(crate) fn start_piped(
+        name: &str,
+        mut command: Command,
+        folder: &Path,
+    ) -> (Self, PipeReader) {
+        let (reader, writer) = io::pipe().expect("a pipe");
+        command.stdin(Stdio::null());
+        (Self::spawn(name, command, folder, Some(writer.into())), reader)
     }
 
     /// Sends EOF to a process started by [`Self::start_with_stdin`].
@@ -52,7 +65,7 @@ impl Process {
     }
 
     #[track_caller]
-    fn spawn(name: &str, mut command: Command, folder: &Path) -> Self {
+    fn spawn(name: &str, mut command: Command, folder: &Path, stderr: Option<Stdio>) -> Self {
         let log = folder.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log).expect("open the log");
         // Servers and loadgen stay in our process group, so that Ctrl-C on the tests stops them
@@ -64,7 +77,8 @@ impl Process {
             command.process_group(0);
         }
         remove_test_variables(&mut command);
-        command.stdout(file.try_clone().expect("a second handle of the log")).stderr(file);
+        command.stdout(file.try_clone().expect("a second handle of the log"));
+        command.stderr(stderr.unwrap_or_else(|| file.into()));
         let child = command.spawn().unwrap_or_else(|error| panic!("start {command:?}: {error}"));
         Self { child, name: name.to_owned(), log }
     }

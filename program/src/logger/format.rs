@@ -1,0 +1,156 @@
+//! The formats of a log line, and the setting `--log-format`.
+
+use std::fmt::{self, Write};
+use std::str::FromStr;
+
+use clap::{Arg, ArgMatches, Parser};
+use tracing::Level;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
+use crate::text::escaped;
+
+const FLAG: &str = "log-format";
+
+/// The format of the log. In both formats a record is one line without control characters.
+///
+/// Unlike other settings, it is no field of a program's `Settings` and `Config`: users of the
+/// released libraries may build those structs with literals, which a new field would break.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LogFormat {
+    /// `TIME LEVEL TEXT`.
+    #[default]
+    Text,
+    /// An object with the strings `time`, `level`, `target` and `message`.
+    Json,
+}
+
+impl LogFormat {
+    /// The flag `--log-format`, with its environment variable.
+    pub fn flag(variable: &'static str) -> Arg {
+        Arg::new(FLAG)
+            .long(FLAG)
+            .env(variable)
+            .value_name("text|json")
+            .value_parser(Self::from_str)
+            .help("Format of the log on standard error [default: text]")
+    }
+
+    /// As [`Parser::try_parse`], and also returns the value of [`Self::flag`].
+    ///
+    /// # Errors
+    ///
+    /// A usage error, or a request for help or the version.
+    pub fn parse_with<P: Parser>() -> Result<(P, Option<Self>), clap::Error> {
+        let matches = P::command().try_get_matches()?;
+        Ok((P::from_arg_matches(&matches)?, Self::given_in(&matches)))
+    }
+
+    /// The value of [`Self::flag`] in a command or its subcommand.
+    pub(crate) fn given_in(matches: &ArgMatches) -> Option<Self> {
+        let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
+        matches.try_get_one(FLAG).ok().flatten().copied()
+    }
+
+    /// Its line in a configuration file.
+    pub fn to_toml(self) -> String {
+        format!("{FLAG} = \"{self}\"\n")
+    }
+
+    /// Formats a record with the current time, and ends it with a newline.
+    pub(super) fn line(self, level: Level, target: &str, message: &str) -> String {
+        let time = timestamp();
+        match self {
+            Self::Text => format!("{time} {:5} {}\n", level.as_str(), escaped(message)),
+            Self::Json => {
+                let (target, message) = (json_string(target), json_string(message));
+                let head = format!(r#""time":"{time}","level":"{level}""#);
+                format!("{{{head},\"target\":{target},\"message\":{message}}}\n")
+            }
+        }
+    }
+}
+
+impl FromStr for LogFormat {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.to_ascii_lowercase().as_str() {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            _ => Err("write text or json, such as json"),
+        }
+    }
+}
+
+impl fmt::Display for LogFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Text => "text",
+            Self::Json => "json",
+        })
+    }
+}
+
+/// The current time in UTC as in RFC 3339, to the millisecond.
+fn timestamp() -> String {
+    let mut time = String::new();
+    SystemTime.format_time(&mut Writer::new(&mut time)).unwrap_or_default();
+    time.truncate(time.find('.').map_or(0, |point| point + ".000".len()));
+    time + "Z"
+}
+
+/// Quotes `text`. JSON allows the control characters above 0x7e, but terminals interpret them.
+fn json_string(text: &str) -> String {
+    let mut quoted = String::new();
+    for character in serde_json::Value::from(text).to_string().chars() {
+        if character.is_control() {
+            write!(quoted, "\\u{:04x}", u32::from(character)).unwrap_or_default();
+        } else {
+            quoted.push(character);
+        }
+    }
+    quoted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AWKWARD: &str = "a\nb\u{1b}[2J\u{9b}\u{7f} \"caf\u{e9}\" \\";
+
+    fn masked_digits(line: &str) -> String {
+        line.replace(|character: char| character.is_ascii_digit(), "0")
+    }
+
+    #[test]
+    fn a_text_line_has_time_level_and_message() {
+        let line = |level| masked_digits(&LogFormat::Text.line(level, "a::b", "ready"));
+        assert_eq!(line(Level::INFO), "0000-00-00T00:00:00.000Z INFO  ready\n");
+        assert_eq!(line(Level::ERROR), "0000-00-00T00:00:00.000Z ERROR ready\n");
+    }
+
+    #[test]
+    fn a_json_line_has_time_level_target_and_message() {
+        assert_eq!(
+            masked_digits(&LogFormat::Json.line(Level::WARN, "a::b", "late")),
+            "{\"time\":\"0000-00-00T00:00:00.000Z\",\"level\":\"WARN\",\"target\":\"a::b\",\
+             \"message\":\"late\"}\n"
+        );
+    }
+
+    #[test]
+    fn the_only_control_character_of_a_line_is_its_newline() {
+        for format in [LogFormat::Text, LogFormat::Json] {
+            let line = format.line(Level::INFO, AWKWARD, AWKWARD);
+            assert_eq!(line.find(char::is_control), Some(line.len() - 1), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_json_parser_gets_the_message_back() {
+        let line = LogFormat::Json.line(Level::INFO, "a", AWKWARD);
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["message"], AWKWARD);
+    }
+}

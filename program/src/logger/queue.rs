@@ -1,0 +1,178 @@
+//! The bounded queue between the threads that log and the thread that writes standard error.
+
+use std::collections::VecDeque;
+use std::io::Write;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tracing::Level;
+
+use super::format::LogFormat;
+
+/// The queue is full at this size: about 10,000 lines.
+const QUEUE_BYTES_MAX: usize = 1 << 20;
+
+/// Lines that wait to be written. The lock is never held during a write.
+#[derive(Debug)]
+pub(super) struct Queue {
+    pub(super) format: LogFormat,
+    state: Mutex<State>,
+    line_queued: Condvar,
+    line_written: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    lines: VecDeque<String>,
+    bytes: usize,
+    /// Lines dropped and not reported yet.
+    dropped: u64,
+    /// Lines queued and written since the start.
+    queued: u64,
+    written: u64,
+    /// `written` when a flush last timed out.
+    blocked_at: Option<u64>,
+}
+
+impl Queue {
+    pub(super) fn new(format: LogFormat) -> Self {
+        let (line_queued, line_written) = (Condvar::new(), Condvar::new());
+        Self { format, state: Mutex::default(), line_queued, line_written }
+    }
+
+    /// Queues a line without waiting. Once the queue is full, lines are dropped until it is empty
+    /// again, so that the log has one gap instead of many.
+    pub(super) fn push(&self, line: String) {
+        let mut state = self.lock();
+        if state.dropped > 0 || state.bytes >= QUEUE_BYTES_MAX {
+            state.dropped += 1;
+        } else {
+            self.enqueue(&mut state, line);
+        }
+    }
+
+    /// Queues the reason for an exit, even if the queue is full.
+    pub(super) fn push_fatal(&self, line: String) {
+        let mut state = self.lock();
+        self.report_dropped(&mut state);
+        self.enqueue(&mut state, line);
+    }
+
+    /// Waits until the lines queued so far are written, and returns whether they are. Does not wait
+    /// again if nothing was written since the last timeout.
+    pub(super) fn flush(&self, timeout: Duration) -> bool {
+        let mut state = self.lock();
+        self.report_dropped(&mut state);
+        if state.blocked_at == Some(state.written) {
+            return false;
+        }
+        let target = state.queued;
+        let wait = self.line_written.wait_timeout_while(state, timeout, |now| now.written < target);
+        let (mut state, _) = wait.unwrap_or_else(PoisonError::into_inner);
+        if state.written < target {
+            state.blocked_at = Some(state.written);
+        }
+        state.written >= target
+    }
+
+    /// The writer thread. One write per line keeps lines whole on a pipe that processes share.
+    pub(super) fn write_forever(&self, mut output: impl Write) {
+        loop {
+            // If the output fails, there is nowhere to report it.
+            output.write_all(self.pop().as_bytes()).unwrap_or_default();
+            self.lock().written += 1;
+            self.line_written.notify_all();
+        }
+    }
+
+    /// Waits for the next line.
+    fn pop(&self) -> String {
+        let mut state = self.lock();
+        loop {
+            if state.lines.is_empty() {
+                self.report_dropped(&mut state);
+            }
+            if let Some(line) = state.lines.pop_front() {
+                state.bytes -= line.len();
+                return line;
+            }
+            state = self.line_queued.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    fn report_dropped(&self, state: &mut State) {
+        let dropped = std::mem::take(&mut state.dropped);
+        if dropped > 0 {
+            let message = format!("log lines dropped while standard error was blocked: {dropped}");
+            self.enqueue(state, self.format.line(Level::WARN, module_path!(), &message));
+        }
+    }
+
+    fn enqueue(&self, state: &mut State, line: String) {
+        state.bytes += line.len();
+        state.queued += 1;
+        state.lines.push_back(line);
+        self.line_queued.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, BufRead, BufReader};
+    use std::sync::Arc;
+    use std::thread;
+
+    use super::*;
+
+    const LINE_BYTES: usize = 1024;
+    /// More lines than the queue and a pipe hold together.
+    const LINES: usize = 4 * QUEUE_BYTES_MAX / LINE_BYTES;
+
+    /// A queue that has overflowed because its pipe is not read, and the lines of that pipe.
+    fn overflowed() -> (Arc<Queue>, impl Iterator<Item = String>) {
+        let (reader, writer) = io::pipe().unwrap();
+        let queue = Arc::new(Queue::new(LogFormat::Text));
+        for number in 0..LINES {
+            queue.push(format!("{number:0width$}\n", width = LINE_BYTES - 1));
+        }
+        let consumer = queue.clone();
+        thread::spawn(move || consumer.write_forever(writer));
+        (queue, BufReader::new(reader).lines().map(Result::unwrap))
+    }
+
+    /// Reads the lines before the gap, and checks that its report accounts for all other lines.
+    fn read_through_gap(lines: &mut impl Iterator<Item = String>) {
+        let (kept, report) = lines.enumerate().find(|(at, line)| line.parse() != Ok(*at)).unwrap();
+        assert_eq!(kept, QUEUE_BYTES_MAX / LINE_BYTES);
+        let expected = "WARN  log lines dropped while standard error was blocked";
+        assert!(report.ends_with(&format!("{expected}: {}", LINES - kept)), "{report}");
+    }
+
+    #[test]
+    fn dropped_lines_are_reported_at_the_gap_and_logging_resumes() {
+        let (queue, mut lines) = overflowed();
+        read_through_gap(&mut lines);
+        queue.push("next\n".into());
+        assert_eq!(lines.next().unwrap(), "next");
+    }
+
+    #[test]
+    fn a_fatal_line_is_never_dropped() {
+        let (queue, mut lines) = overflowed();
+        queue.push_fatal("fatal\n".into());
+        read_through_gap(&mut lines);
+        assert_eq!(lines.next().unwrap(), "fatal");
+    }
+
+    #[test]
+    fn a_flush_times_out_while_the_output_is_blocked_and_succeeds_afterward() {
+        let (queue, mut lines) = overflowed();
+        assert!(!queue.flush(Duration::from_millis(10)));
+        read_through_gap(&mut lines);
+        assert!(queue.flush(Duration::from_mins(1)));
+    }
+}
