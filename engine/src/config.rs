@@ -14,12 +14,12 @@ pub mod error;
 pub mod file;
 pub mod flags;
 mod host;
-mod lookup;
 mod pin;
 mod print;
+mod resolve;
 mod start;
 mod system;
-mod verify;
+mod validate;
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;

@@ -8,24 +8,21 @@
 //!  admin thread: answers from the view that the reactor publishes
 //! ```
 
-mod auth_warnings;
 mod clock;
+mod cluster_keys;
 mod data_directory;
 mod doorbell;
 mod error;
 mod fd_budget;
 mod fs_directory;
 mod handoff;
-mod key_file;
 mod listeners;
 mod pin;
 mod reactor;
 mod refusal;
-mod resolver;
 mod shards;
 mod signals;
 pub mod sleep_flag;
-mod socket;
 pub mod status;
 mod wal_channel;
 mod wal_thread;
@@ -72,9 +69,9 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         std::process::abort();
     }));
     let clock = Clock::start();
-    let keys = config.cluster_key.as_deref().map(key_file::read).transpose()?;
+    let keys = config.cluster_key.as_deref().map(cluster_keys::read).transpose()?;
     if let (Some(keys), Some(file)) = (&keys, &config.cluster_key) {
-        tracing::info!("--cluster-key {}: {}", file.display(), key_file::describe(keys));
+        tracing::info!("--cluster-key {}: {}", file.display(), cluster_keys::describe(keys));
     }
     let access = admin_access(config)?;
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());

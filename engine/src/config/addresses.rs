@@ -6,7 +6,7 @@ use super::Config;
 use super::error::ConfigError;
 use super::flags::Settings;
 use super::host::{Address, Host};
-use super::lookup::Lookup;
+use super::resolve::Lookup;
 use super::system::wildcard;
 
 const CLIENT_PORT: u16 = 7379;

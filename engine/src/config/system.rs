@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use piccolo_program::exit::print_stderr;
 
 use super::error::ConfigError;
-use super::lookup::Network;
+use super::resolve::Network;
 
 /// How long to wait for a name to resolve: twice the time that Kubernetes' DNS caches an answer.
 const DNS_TIMEOUT: Duration = Duration::from_mins(1);

@@ -1,9 +1,10 @@
 //! The reactor: the main thread's event loop. It accepts connections, receives gossip datagrams,
 //! drives the [`Node`], and sends control messages to the shards.
 
-mod accept;
+mod acceptor;
 mod admin_requests;
 mod datagrams;
+mod resolver;
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,19 +22,19 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
 
-use super::auth_warnings::AuthWarnings;
 use super::clock::Clock;
+use super::cluster_keys::auth_warnings::AuthWarnings;
 use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::handoff::{Handoff, ReactorQueues};
 use super::listeners::{LISTENER_COUNT, Sockets};
 use super::pin::AutoPinning;
-use super::resolver::Resolver;
 use super::signals::Signals;
 use super::status::{self, RouteTable};
 use super::wal_thread::WalThread;
 use crate::admin::{Requests, View};
 use crate::config::Config;
+use resolver::Resolver;
 
 /// A listener's poll token is its index; these tokens follow.
 const GOSSIP: Token = Token(LISTENER_COUNT);

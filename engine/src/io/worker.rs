@@ -1,6 +1,7 @@
 //! The event loop of one shard's thread: polls its sockets and queues, and drives the shard.
 
 mod process_stats;
+mod socket;
 mod writes;
 
 use std::os::fd::AsRawFd as _;
@@ -16,9 +17,9 @@ use super::clock::Clock;
 use super::doorbell::BELL;
 use super::handoff::{Handoff, ShardQueues};
 use super::shards::OwnShard;
-use super::socket::{ReadResult, Socket};
 use crate::admin::AdminRequest;
 use process_stats::ProcessSampler;
+use socket::{ReadResult, Socket};
 
 /// Maximum bytes read from one connection per turn.
 const READ_BYTES_MAX: usize = 64 << 10;

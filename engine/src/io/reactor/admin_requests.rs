@@ -5,7 +5,7 @@ use std::time::Duration;
 use piccolo_core::node::Stop;
 use piccolo_schema::time::Moment;
 
-use super::super::key_file;
+use super::super::cluster_keys;
 use super::{FINAL_REPLIES_TIMEOUT, Reactor};
 use crate::admin::AdminRequest;
 
@@ -31,9 +31,9 @@ impl Reactor {
             );
             return;
         };
-        match key_file::read(file) {
+        match cluster_keys::read(file) {
             Ok(keys) => {
-                let description = key_file::describe(&keys);
+                let description = cluster_keys::describe(&keys);
                 tracing::info!("reloaded the cluster keys from {}: {description}", file.display());
                 self.fingerprints = keys.fingerprints();
                 self.node.set_keys(keys);

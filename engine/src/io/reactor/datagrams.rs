@@ -9,8 +9,8 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, PROTOCOL};
 use piccolo_schema::time::{Moment, Now};
 
-use super::super::auth_warnings::OwnState;
 use super::super::clock;
+use super::super::cluster_keys::auth_warnings::OwnState;
 use super::super::error::ServeError;
 use super::Reactor;
 use crate::config::{Config, Start};

@@ -12,7 +12,7 @@ use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
 use tracing::Level;
 
-use super::doorbell::Doorbell;
+use crate::io::doorbell::Doorbell;
 
 /// Interval between two lookups while the node waits for its seeds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ const SENDERS_MAX: usize = 16;
 
 /// The unauthenticated senders that were logged in the last minute.
 #[derive(Debug, Default)]
-pub(super) struct AuthWarnings {
+pub(in crate::io) struct AuthWarnings {
     /// The oldest first.
     logged: VecDeque<(SocketAddr, Moment)>,
     overflow_limiter: LogLimiter,
@@ -22,16 +22,16 @@ pub(super) struct AuthWarnings {
 
 /// This node's own state, which decides the advice in a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct OwnState {
+pub(in crate::io) struct OwnState {
     /// Whether it has a key.
-    pub(super) has_key: bool,
+    pub(in crate::io) has_key: bool,
     /// Whether it is in a cluster.
-    pub(super) in_cluster: bool,
+    pub(in crate::io) in_cluster: bool,
 }
 
 impl AuthWarnings {
     /// The warning to log for a dropped datagram, if any.
-    pub(super) fn warning_for(
+    pub(in crate::io) fn warning_for(
         &mut self,
         now: Moment,
         from: SocketAddr,

@@ -1,5 +1,7 @@
 //! The cluster key file: read at startup, and again on SIGHUP.
 
+pub(super) mod auth_warnings;
+
 use std::fs::File;
 use std::io::{Error, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
