@@ -14,11 +14,9 @@ pub mod error;
 pub mod file;
 pub mod flags;
 mod host;
-mod pin;
 mod print;
 mod resolve;
 mod start;
-mod system;
 mod validate;
 
 use std::net::SocketAddr;
@@ -34,9 +32,8 @@ use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
 pub use error::ConfigError;
-pub use flags::{ServeFlags, Settings};
+pub use flags::{Pin, ServeFlags, Settings};
 pub use host::{Address, Host};
-pub use pin::Pin;
 pub use start::StartFlags;
 
 /// Whether a node bootstraps a new cluster or joins one.
@@ -56,7 +53,7 @@ pub enum Start {
 }
 
 impl Start {
-    fn seeds(&self) -> &[String] {
+    pub(crate) fn seeds(&self) -> &[String] {
         if let Self::Join { seeds, .. } = self { seeds } else { &[] }
     }
 }
@@ -185,7 +182,7 @@ impl Config {
         let (lower, lower_format) = from_file.unwrap_or_default();
         let settings = flags.settings.over(lower);
         let attempt = || Self::from_settings(settings.clone(), cores);
-        let config = if flags.print_config { attempt() } else { system::retry_transient(attempt) };
+        let config = if flags.print_config { attempt() } else { resolve::retry_transient(attempt) };
         Ok((config?, log_format.or(lower_format).unwrap_or_default()))
     }
 }

@@ -19,42 +19,38 @@ mod handoff;
 mod listeners;
 mod pin;
 mod reactor;
-mod refusal;
+mod shard_factory;
 mod shards;
 mod signals;
 pub mod sleep_flag;
 pub mod status;
-mod wal_channel;
 mod wal_thread;
 mod worker;
 
 pub use error::ServeError;
 pub(crate) use fs_directory::FsDirectory;
 
-use std::sync::{Arc, mpsc};
-use std::thread::JoinHandle;
+use std::sync::Arc;
 
-use piccolo_core::node::Persistence;
-use piccolo_core::shard::ScriptTime;
-use piccolo_core::shard::{Control, ListenerSettings, Shard, ShardConfig, SharedCounters};
-use piccolo_gossip::Keys;
-use piccolo_resp::parse::Limits;
-use piccolo_schema::ids::NodeId;
-use rustix::thread::gettid;
+use piccolo_core::node::{Node, NodeConfig, Persistence};
+use piccolo_core::shard::SharedCounters;
+use piccolo_gossip::{Config as GossipConfig, Gossip, Keys, Me, Start as GossipStart};
+use piccolo_schema::features;
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::limits::PROTOCOL;
+use piccolo_schema::time::Now;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{Config, Start};
 use clock::Clock;
+use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
 use doorbell::Doorbell;
 use fd_budget::FdBudget;
-use handoff::ReactorQueues;
 use listeners::Sockets;
-use pin::AutoPinning;
 use reactor::{Reactor, ReactorResources};
-use shards::{OwnShard, Shards};
+use shard_factory::{ShardFactory, Threads};
 use wal_thread::WalThread;
-use worker::Worker;
 
 /// Runs a node until it is told to stop.
 ///
@@ -62,17 +58,9 @@ use worker::Worker;
 ///
 /// The node could not start, or had to exit; the message says what to do.
 pub fn serve(config: &Config) -> Result<(), ServeError> {
-    // Abort on any panic: a shard that lost a sibling would give wrong replies forever.
-    let default = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        default(panic);
-        std::process::abort();
-    }));
+    abort_on_panic();
     let clock = Clock::start();
-    let keys = config.cluster_key.as_deref().map(cluster_keys::read).transpose()?;
-    if let (Some(keys), Some(file)) = (&keys, &config.cluster_key) {
-        tracing::info!("--cluster-key {}: {}", file.display(), cluster_keys::describe(keys));
-    }
+    let (cluster_keys, keys) = ClusterKeys::load(config.cluster_key.clone())?;
     let access = admin_access(config)?;
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
     if let Some(warning) = fd_budget.low_limit_warning(config.clients_max) {
@@ -84,7 +72,7 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         directory.as_ref().map_or(&config.name, |directory| &directory.opening.node.name).clone();
     let config = &Config { name, clients_max, ..config.clone() };
     let resumes = directory.as_ref().is_some_and(|found| found.opening.roster().cluster.is_some());
-    let sockets = Sockets::bind(config, fd_budget)?;
+    let (sockets, listener) = Sockets::bind(config)?;
     let random = NodeId(clock::random_u128());
     let me = directory.as_ref().map_or(random, |directory| directory.opening.next_id(random));
     let shards = config.shards.get();
@@ -95,32 +83,35 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         let bell = bell.clone();
         Arc::new(Requests::new(move || bell.ring()))
     };
-    let view = Arc::new(View::new(Status {
-        name: config.name.clone(),
-        id: format!("{:032x}", me.0),
-        version: env!("CARGO_PKG_VERSION").into(),
-        not_ready_because: Some("starting".into()),
-        ..Status::default()
-    }));
+    let view = Arc::new(View::new(starting_status(config, me)));
+    let connections_max = fd_budget.admin_connections_max();
     let admin = admin::start_with(
-        admin::AdminSocket {
-            listener: sockets.admin.try_clone().map_err(ServeError::System)?,
-            access,
-        },
+        admin::AdminSocket { listener, access },
         view.clone(),
         requests.clone(),
         Metrics::new(view.clone(), shared.clone()),
-        admin::Limits {
-            connections_max: fd_budget.admin_connections_max(),
-            ..admin::Limits::default()
-        },
+        admin::Limits { connections_max, ..admin::Limits::default() },
     )
     .map_err(ServeError::System)?;
     let factory = ShardFactory { config, me, keys: keys.as_ref(), shared: &shared, clock };
-    let (queues, pinning, workers) = factory.start(directory, &bell, &requests)?;
-    let resources =
-        ReactorResources { clock, poll, bell, sockets, queues, pinning, view, requests, shared };
-    let mut reactor = Reactor::new(config, me, keys, resources)?;
+    let Threads { shards: workers, queues, pinning, wal } =
+        factory.start(directory, &bell, &requests)?;
+    let node = new_node(config, me, keys, wal.as_ref(), clock.now())?;
+    let resources = ReactorResources {
+        clock,
+        poll,
+        bell,
+        sockets,
+        fd_budget,
+        keys: cluster_keys,
+        requests,
+        view,
+        shards: queues,
+        shared,
+        pinning,
+        wal,
+    };
+    let mut reactor = Reactor::new(config, node, resources).map_err(ServeError::System)?;
     tracing::info!("{}", startup_message(config, resumes));
     let result = reactor.run();
     let wal = reactor.stop_shards();
@@ -131,6 +122,26 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     let saved = wal.map_or(Ok(()), WalThread::finish);
     drop(admin);
     saved.and(result)
+}
+
+/// A shard that lost a sibling would give wrong replies forever.
+fn abort_on_panic() {
+    let previous = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        previous(panic);
+        std::process::abort();
+    }));
+}
+
+/// The status until the reactor's first tick.
+fn starting_status(config: &Config, me: NodeId) -> Status {
+    Status {
+        name: config.name.clone(),
+        id: format!("{:032x}", me.0),
+        version: env!("CARGO_PKG_VERSION").into(),
+        not_ready_because: Some("starting".into()),
+        ..Status::default()
+    }
 }
 
 fn admin_access(config: &Config) -> Result<admin::Access, ServeError> {
@@ -165,94 +176,51 @@ fn startup_message(config: &Config, resumes: bool) -> String {
     )
 }
 
-/// The inputs from which all shards of a node are built.
-#[derive(Clone, Copy)]
-struct ShardFactory<'a> {
-    config: &'a Config,
+/// Builds the node's state machine, and restores the roster of its directory.
+fn new_node(
+    config: &Config,
     me: NodeId,
-    keys: Option<&'a Keys>,
-    shared: &'a Arc<[SharedCounters]>,
-    clock: Clock,
+    keys: Option<Keys>,
+    wal: Option<&WalThread>,
+    now: Now,
+) -> Result<Node, ServeError> {
+    let mut gossip = new_gossip(config, me, now)?;
+    gossip.set_keys(keys);
+    let keeps = wal.map_or(Persistence::Nothing, |wal| wal.keeps);
+    let node_config = NodeConfig { down_grace: config.down_grace, keeps };
+    let mut node = Node::new(node_config, gossip, now.moment);
+    if let Some(wal) = wal {
+        node.resume(&wal.roster, wal.had_entries, now.moment);
+    }
+    Ok(node)
 }
 
-impl ShardFactory<'_> {
-    fn build_shard(self, index: u16, directory: Option<&DataDirectory>) -> Shard {
-        let Self { config, me, keys, shared, clock } = self;
-        let mut shard = Shard::new(
-            ShardConfig {
-                index,
-                me,
-                password: config.requirepass.clone().map(String::into_bytes),
-                limits: Limits { bulk_bytes_max: config.value_bytes_max, ..Limits::default() },
-                memory_max: config.max_memory as usize,
-                policy: config.evict,
-                acks: config.acks,
-                shared: shared.clone(),
-            },
-            clock.now(),
-        );
-        shard.set_listener_settings(ListenerSettings {
-            clients_max: config.clients_max,
-            open: config.is_open(),
-        });
-        shard.set_leader_wait(config.leader_wait);
-        shard.set_migration_budget(config.moves);
-        shard.set_wall_clock(clock::wall_time);
-        shard.set_script_time(ScriptTime {
-            max: config.script_time_max,
-            clock: Some(clock::thread_cpu_time),
-        });
-        if let Some(keys) = keys {
-            shard.control(Control::Keys(keys.clone()));
+/// Builds the gossip state machine from the configuration.
+fn new_gossip(config: &Config, me: NodeId, now: Now) -> Result<Gossip, ServeError> {
+    let fresh = ClusterId(clock::random_u128());
+    let start = match &config.start {
+        Start::Create => GossipStart::Create(fresh),
+        Start::Join { expect, .. } => {
+            let expect = expect.filter(|_| config.is_founder).unwrap_or(0) as u16;
+            GossipStart::Join { expect, cluster_if_created: fresh }
         }
-        if let Some(DataDirectory { settings, opening, keeps: Persistence::Keys }) = directory {
-            shard.enable_wal(
-                settings,
-                opening.roster().cluster,
-                opening.segment_bytes as usize / shared.len(),
-            );
-        }
-        shard
-    }
-
-    /// Starts one thread per shard and the WAL thread, connected to the reactor and to each other.
-    fn start(
-        self,
-        directory: Option<DataDirectory>,
-        reactor: &Arc<Doorbell>,
-        requests: &Arc<Requests>,
-    ) -> Result<(ReactorQueues, AutoPinning, Vec<JoinHandle<()>>), ServeError> {
-        let Self { config, me, shared, clock, .. } = self;
-        let shards = config.shards.get();
-        let polls: Vec<mio::Poll> = (0..shards)
-            .map(|_| mio::Poll::new())
-            .collect::<Result<_, _>>()
-            .map_err(ServeError::System)?;
-        let bells = polls
-            .iter()
-            .map(|poll| Doorbell::new(poll.registry()))
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(ServeError::System)?;
-        let cores = pin::listed_cores(&config.pin)?;
-        let all =
-            Shards::leak((0..shards).map(|index| self.build_shard(index, directory.as_ref())));
-        let wal = directory
-            .map(|directory| WalThread::start(directory, me, &bells, shared.clone(), clock));
-        let wal = wal.transpose().map_err(ServeError::System)?;
-        let (queues, shard_queues) = handoff::create_queues(&bells, reactor, requests, wal);
-        let (mut threads, (tid_sender, tid_receiver)) = (Vec::new(), mpsc::channel());
-        for (index, (poll, own_queues)) in (0..shards).zip(polls.into_iter().zip(shard_queues)) {
-            let (core, tid_sender) = (cores.get(usize::from(index)).copied(), tid_sender.clone());
-            let thread = std::thread::Builder::new().name(format!("shard-{index}"));
-            let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
-                pin::pin(core);
-                tid_sender.send(gettid()).unwrap_or_default();
-                Worker::new(OwnShard::new(all, index), poll, own_queues, clock).run();
-            });
-            threads.push(spawned.map_err(ServeError::System)?);
-        }
-        let pinning =
-            AutoPinning::new(&config.pin, tid_receiver.iter().take(shards.into()).collect());
-        Ok((queues, pinning, threads))
-    }
+    };
+    let me = Me {
+        name: config.name.clone(),
+        id: me,
+        generation: now.wall.0,
+        peer: config.advertise_peer,
+        client: config.advertise_client,
+        cluster_client: config.advertise_cluster_client,
+        admin: config.advertise_admin(),
+        zone: config.zone.clone(),
+        weight: config.weight,
+        shards: config.shards.get(),
+        copies: config.replicas,
+        protocol: PROTOCOL,
+        features: features::SUPPORTED
+            | config.disk.as_ref().map_or(0, |_| features::DATA_DIRECTORY),
+    };
+    let seed = clock::random_u128() as u64;
+    Gossip::new(me, start, GossipConfig::default(), now.moment, seed).map_err(ServeError::Gossip)
 }

@@ -6,8 +6,7 @@ use super::Config;
 use super::error::ConfigError;
 use super::flags::Settings;
 use super::host::{Address, Host};
-use super::resolve::Lookup;
-use super::system::wildcard;
+use super::resolve::{Lookup, wildcard};
 
 const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;

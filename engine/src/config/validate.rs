@@ -13,11 +13,9 @@ use piccolo_wal::DiskSettings;
 
 use super::addresses::{self, Addresses};
 use super::error::ConfigError;
-use super::flags::Settings;
-use super::pin::Pin;
-use super::resolve::Lookup;
+use super::flags::{Pin, Settings};
+use super::resolve::{Lookup, SystemNetwork};
 use super::start::StartFlags;
-use super::system::SystemNetwork;
 use super::{Config, Start};
 
 /// Maximum of `--drain` and `--down-grace`: anything longer is a typo.
@@ -32,6 +30,8 @@ const MIGRATION_BYTES_MIN: u64 = 64 << 10;
 /// Minimum of `--value-bytes-max`: a lower value must be a forgotten suffix.
 const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 
+const BYTES_UNIT: &str = "bytes, optionally with a suffix k, m or g";
+
 impl Config {
     /// Checks `settings` and fills in what they leave out.
     pub(super) fn from_settings(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
@@ -41,19 +41,8 @@ impl Config {
         }
         let zone = settings.zone.clone().unwrap_or_default();
         let pin = settings.pin.clone().unwrap_or_default();
-        let bytes = |given: Option<ByteCount>, default: u64| given.map_or(default, |count| count.0);
-        let max_memory = bytes(settings.max_memory, 0);
-        if max_memory != 0 {
-            within("max-memory", max_memory, MAX_MEMORY_MIN, 1 << 50, BYTES_UNIT)?;
-        }
-        let value_bytes_max = bytes(settings.value_bytes_max, VALUE_BYTES_MAX as u64);
-        within(
-            "value-bytes-max",
-            value_bytes_max,
-            VALUE_BYTES_MAX_LOWEST,
-            HIGHEST_VALUE,
-            BYTES_UNIT,
-        )?;
+        let max_memory = max_memory(settings.max_memory)?;
+        let value_bytes_max = value_bytes_max(settings.value_bytes_max)?;
         let weight = settings.weight.unwrap_or(1);
         within("weight", weight.into(), 1, Self::WEIGHT_MAX.into(), "times the default share")?;
         let replicas = settings.replicas.unwrap_or(3);
@@ -90,7 +79,7 @@ impl Config {
             acks: settings.acks.unwrap_or_default(),
             max_memory,
             evict: settings.evict.unwrap_or_default(),
-            value_bytes_max: value_bytes_max as usize,
+            value_bytes_max,
             zone: if zone.is_empty() { zone } else { check_printable("zone", zone)? },
             weight,
             drain: seconds("drain", settings.drain, 0)?,
@@ -131,8 +120,17 @@ fn script_time_max(given: Option<u64>) -> Result<Duration, ConfigError> {
     Ok(Duration::from_millis(millis))
 }
 
-const BYTES_UNIT: &str = "bytes, optionally with a suffix k, m or g";
-const HIGHEST_VALUE: u64 = VALUE_BYTES_MAX as u64;
+fn max_memory(given: Option<ByteCount>) -> Result<u64, ConfigError> {
+    let Some(ByteCount(bytes @ 1..)) = given else { return Ok(0) };
+    within("max-memory", bytes, MAX_MEMORY_MIN, 1 << 50, BYTES_UNIT)?;
+    Ok(bytes)
+}
+
+fn value_bytes_max(given: Option<ByteCount>) -> Result<usize, ConfigError> {
+    let Some(ByteCount(bytes)) = given else { return Ok(VALUE_BYTES_MAX) };
+    within("value-bytes-max", bytes, VALUE_BYTES_MAX_LOWEST, VALUE_BYTES_MAX as u64, BYTES_UNIT)?;
+    Ok(bytes as usize)
+}
 
 fn disk(settings: &Settings) -> Result<Option<DiskSettings>, ConfigError> {
     for (flag, path) in [("data-dir", &settings.data_dir), ("members-dir", &settings.members_dir)] {

@@ -1,15 +1,18 @@
-//! The cluster key file: read at startup, and again on SIGHUP.
+//! The keys of `--cluster-key`: read at startup, and again on SIGHUP.
 
-pub(super) mod auth_warnings;
+mod auth_warnings;
 
 use std::fs::File;
 use std::io::{Error, ErrorKind, Read};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use piccolo_gossip::{KeyFault, Keys};
+use piccolo_gossip::{KeyFault, Keys, Reject};
+use piccolo_schema::time::Moment;
 
 use super::error::ServeError;
+use auth_warnings::{AuthWarnings, OwnState};
 
 /// Maximum file size: enough for two keys and some comments.
 const FILE_BYTES_MAX: u64 = 4 << 10;
@@ -18,12 +21,67 @@ const FILE_BYTES_MAX: u64 = 4 << 10;
 const GENERATE_KEY_ADVICE: &str = "make one with `(umask 077; openssl rand -hex 16 >FILE)`, and \
     copy it to every node of the cluster";
 
+/// The key file of a node, and the warnings about senders that have other keys.
+#[derive(Debug)]
+pub(super) struct ClusterKeys {
+    file: Option<PathBuf>,
+    fingerprints: Vec<String>,
+    warnings: AuthWarnings,
+}
+
+impl ClusterKeys {
+    /// Reads `file`, if there is one, and also returns its keys.
+    pub(super) fn load(file: Option<PathBuf>) -> Result<(Self, Option<Keys>), ServeError> {
+        let keys = file.as_deref().map(read).transpose()?;
+        if let (Some(keys), Some(file)) = (&keys, &file) {
+            tracing::info!("--cluster-key {}: {}", file.display(), describe(keys));
+        }
+        let fingerprints = keys.as_ref().map(Keys::fingerprints).unwrap_or_default();
+        Ok((Self { file, fingerprints, warnings: AuthWarnings::default() }, keys))
+    }
+
+    /// Reads the file again, and logs the outcome. Returns the keys if they are valid.
+    pub(super) fn reload(&mut self) -> Option<Keys> {
+        let Some(file) = &self.file else {
+            tracing::info!(
+                "SIGHUP: there is no --cluster-key to reload; use SIGTERM to stop this node"
+            );
+            return None;
+        };
+        let unchanged = |error: &_| tracing::warn!("the cluster keys are unchanged: {error}");
+        let keys = read(file).inspect_err(unchanged).ok()?;
+        tracing::info!("reloaded the cluster keys from {}: {}", file.display(), describe(&keys));
+        self.fingerprints = keys.fingerprints();
+        Some(keys)
+    }
+
+    /// The fingerprints of the keys in effect.
+    pub(super) fn fingerprints(&self) -> &[String] {
+        &self.fingerprints
+    }
+
+    /// Logs a rejected datagram, with a warning if the cause may be a key mismatch.
+    pub(super) fn log_rejected(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        reject: &Reject,
+        in_cluster: bool,
+    ) {
+        tracing::debug!("dropped a datagram from {from}: {reject}");
+        let own_state = OwnState { has_key: self.file.is_some(), in_cluster };
+        if let Some(text) = self.warnings.warning_for(now, from, reject, own_state) {
+            tracing::warn!("{text}");
+        }
+    }
+}
+
 /// Reads the keys, and warns if other users of this machine can access the file.
 ///
 /// # Errors
 ///
 /// The file cannot be read, or does not hold valid keys.
-pub(super) fn read(path: &Path) -> Result<Keys, ServeError> {
+fn read(path: &Path) -> Result<Keys, ServeError> {
     let fault = |why: String| ServeError::KeyFile { path: path.to_owned(), why };
     let file = File::open(path).map_err(|error| fault(describe_io_error(&error)))?;
     let mode = file.metadata().map_or(0, |metadata| metadata.permissions().mode());
@@ -77,7 +135,7 @@ fn describe_key_fault(fault: KeyFault) -> String {
 }
 
 /// Describes the keys by fingerprint only. Operators compare nodes by it during key rotation.
-pub(super) fn describe(keys: &Keys) -> String {
+fn describe(keys: &Keys) -> String {
     match keys.fingerprints().as_slice() {
         [only] => format!("1 key, fingerprint {only}"),
         [first, others @ ..] => {

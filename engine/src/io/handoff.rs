@@ -1,5 +1,6 @@
 //! The bounded single-producer, single-consumer (SPSC) queues between the threads of a node.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -9,8 +10,7 @@ use piccolo_core::shard::{Control, ListenerKind, MeshBatch};
 use piccolo_schema::slot_message::Route;
 
 use super::doorbell::Doorbell;
-use super::wal_channel::WalEndpoint;
-use super::wal_thread::WalThread;
+use super::wal_thread::{WalEndpoint, WalThread};
 use crate::admin::Requests;
 
 /// Capacity of the queue from the reactor to a shard; further items wait in the reactor.
@@ -32,13 +32,68 @@ pub(super) enum Handoff {
     Stop,
 }
 
-/// The reactor's ends of the queues.
+/// The reactor's ends of the queues, each indexed by shard.
 #[derive(Debug)]
 pub(super) struct ReactorQueues {
-    pub(super) shards: Vec<Arc<ArrayQueue<Handoff>>>,
-    pub(super) bells: Vec<Arc<Doorbell>>,
-    pub(super) routes: Vec<Arc<ArrayQueue<Vec<Route>>>>,
-    pub(super) wal: Option<WalThread>,
+    handoffs: Vec<Arc<ArrayQueue<Handoff>>>,
+    /// The messages that are not in their queue yet, for example because it was full.
+    pending: Vec<VecDeque<Handoff>>,
+    bells: Vec<Arc<Doorbell>>,
+    routes: Vec<Arc<ArrayQueue<Vec<Route>>>>,
+    /// The shard that got the last connection.
+    last_assigned: usize,
+}
+
+impl ReactorQueues {
+    /// Assigns a connection to the next shard, round-robin. It stays there until it closes.
+    pub(super) fn assign(&mut self, connection: Handoff) {
+        self.last_assigned = (self.last_assigned + 1) % self.pending.len();
+        self.pending[self.last_assigned].push_back(connection);
+    }
+
+    pub(super) fn broadcast(&mut self, control: &Control) {
+        for pending in &mut self.pending {
+            pending.push_back(Handoff::Control(control.clone()));
+        }
+    }
+
+    /// Sends the pending messages, as far as the queues have room.
+    pub(super) fn flush(&mut self) {
+        for ((pending, queue), bell) in self.pending.iter_mut().zip(&self.handoffs).zip(&self.bells)
+        {
+            let has_pending = !pending.is_empty();
+            while let Some(handoff) = pending.pop_front() {
+                if let Err(rejected) = queue.push(handoff) {
+                    pending.push_front(rejected);
+                    break;
+                }
+            }
+            if has_pending {
+                bell.ring();
+            }
+        }
+    }
+
+    /// Sends [`Handoff::Stop`] to each shard, and waits for room if its queue is full.
+    pub(super) fn stop(&self) {
+        for (queue, bell) in self.handoffs.iter().zip(&self.bells) {
+            while queue.push(Handoff::Stop).is_err() {
+                bell.ring();
+                std::thread::yield_now();
+            }
+            bell.ring();
+        }
+    }
+
+    /// Takes the route updates of all shards.
+    pub(super) fn take_routes(&self) -> impl Iterator<Item = Route> {
+        self.routes.iter().flat_map(|queue| std::iter::from_fn(|| queue.pop())).flatten()
+    }
+
+    /// Whether all queues to the reactor are empty.
+    pub(super) fn is_idle(&self) -> bool {
+        self.routes.iter().all(|queue| queue.is_empty())
+    }
 }
 
 /// A shard's ends of the queues.
@@ -71,7 +126,7 @@ pub(super) fn create_queues(
     bells: &[Arc<Doorbell>],
     reactor: &Arc<Doorbell>,
     requests: &Arc<Requests>,
-    wal: Option<WalThread>,
+    wal: Option<&WalThread>,
 ) -> (ReactorQueues, Vec<ShardQueues>) {
     let count = bells.len();
     let handoffs: Vec<_> = bells.iter().map(|_| Arc::new(ArrayQueue::new(HANDOFFS_MAX))).collect();
@@ -88,9 +143,13 @@ pub(super) fn create_queues(
             requests: requests.clone(),
             inbound: mesh.iter().map(|row| row[index].clone()).collect(),
             outbound: mesh[index].clone(),
-            wal: wal.as_ref().and_then(|wal| wal.endpoint_for(index as u16)),
+            wal: wal.and_then(|wal| wal.endpoint_for(index as u16)),
             bells: bells.to_vec(),
         })
         .collect();
-    (ReactorQueues { shards: handoffs, bells: bells.to_vec(), routes, wal }, shard_queues)
+    let pending = bells.iter().map(|_| VecDeque::new()).collect();
+    (
+        ReactorQueues { handoffs, pending, bells: bells.to_vec(), routes, last_assigned: 0 },
+        shard_queues,
+    )
 }

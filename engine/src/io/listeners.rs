@@ -8,7 +8,6 @@ use piccolo_core::shard::ListenerKind;
 use socket2::{Domain, Socket, Type};
 
 use super::error::ServeError;
-use super::fd_budget::FdBudget;
 use crate::config::Config;
 
 /// Number of TCP listeners that the reactor accepts on: client, cluster and peer port.
@@ -25,38 +24,32 @@ pub(super) enum ConnectionKind {
     Peer,
 }
 
-/// A listening TCP socket, with its readiness state.
+/// A listening TCP socket.
 #[derive(Debug)]
 pub(super) struct Listener {
     pub(super) socket: TcpListener,
     pub(super) kind: ConnectionKind,
-    /// A connection may be waiting to be accepted.
-    pub(super) may_have_pending: bool,
-    /// `accept` failed for lack of descriptors or memory, and is retried on the next tick.
-    pub(super) needs_retry: bool,
 }
 
-/// The sockets that a node listens on.
+/// The sockets that the reactor listens on.
 #[derive(Debug)]
 pub(super) struct Sockets {
     pub(super) listeners: [Listener; LISTENER_COUNT],
     pub(super) gossip: UdpSocket,
-    pub(super) admin: std::net::TcpListener,
-    /// The descriptor budget, which limits how many more clients are accepted.
-    pub(super) fd_budget: FdBudget,
 }
 
 impl Sockets {
-    /// Binds all addresses of a node. The error names the address that failed.
-    pub(super) fn bind(config: &Config, fd_budget: FdBudget) -> Result<Self, ServeError> {
+    /// Binds all addresses of a node, and also returns the admin port's listener. The error names
+    /// the address that failed.
+    pub(super) fn bind(config: &Config) -> Result<(Self, std::net::TcpListener), ServeError> {
         let listener = |address, flag, kind| {
             let socket = listen(address).map(TcpListener::from_std);
             let socket =
                 socket.map_err(|error| ServeError::from_bind_error(error, address, flag))?;
-            Ok(Listener { socket, kind, may_have_pending: false, needs_retry: false })
+            Ok(Listener { socket, kind })
         };
         let in_use = |address, flag| move |error| ServeError::from_bind_error(error, address, flag);
-        Ok(Self {
+        let sockets = Self {
             listeners: [
                 listener(config.client, "client", ConnectionKind::Client(ListenerKind::Client))?,
                 listener(
@@ -67,9 +60,8 @@ impl Sockets {
                 listener(config.peer, "peer", ConnectionKind::Peer)?,
             ],
             gossip: UdpSocket::bind(config.peer).map_err(in_use(config.peer, "peer"))?,
-            admin: listen(config.admin).map_err(in_use(config.admin, "admin"))?,
-            fd_budget,
-        })
+        };
+        Ok((sockets, listen(config.admin).map_err(in_use(config.admin, "admin"))?))
     }
 }
 

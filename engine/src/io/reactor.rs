@@ -2,39 +2,37 @@
 //! drives the [`Node`], and sends control messages to the shards.
 
 mod acceptor;
-mod admin_requests;
-mod datagrams;
+mod gossip_socket;
 mod resolver;
+mod shutdown;
+mod status_publisher;
 
-use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mio::{Events, Interest, Poll, Token};
-use piccolo_admin_api::status::ReactorCounts;
-use piccolo_core::node::{Node, NodeAction, NodeConfig, Observed, Persistence, Progress, Stop};
+use mio::{Events, Poll, Token};
+use piccolo_core::node::{Node, NodeAction, Observed, Persistence, Stop};
 use piccolo_core::shard::{Control, SharedCounters};
-use piccolo_core::stats::load::LoadMeter;
-use piccolo_gossip::Keys;
-use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
-use piccolo_text::log_limiter::LogLimiter;
 
 use super::clock::Clock;
-use super::cluster_keys::auth_warnings::AuthWarnings;
+use super::cluster_keys::ClusterKeys;
 use super::doorbell::Doorbell;
 use super::error::ServeError;
-use super::handoff::{Handoff, ReactorQueues};
+use super::fd_budget::FdBudget;
+use super::handoff::ReactorQueues;
 use super::listeners::{LISTENER_COUNT, Sockets};
 use super::pin::AutoPinning;
 use super::signals::Signals;
-use super::status::{self, RouteTable};
 use super::wal_thread::WalThread;
-use crate::admin::{Requests, View};
+use crate::admin::{AdminRequest, Requests, View};
 use crate::config::Config;
+use acceptor::Acceptor;
+use gossip_socket::GossipSocket;
 use resolver::Resolver;
+use shutdown::Shutdown;
+use status_publisher::StatusPublisher;
 
 /// A listener's poll token is its index; these tokens follow.
 const GOSSIP: Token = Token(LISTENER_COUNT);
@@ -44,57 +42,26 @@ const HANGUPS: Token = Token(LISTENER_COUNT + 2);
 /// Interval at which the shards' gauges are read and the admin view is published.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Time allowed at shutdown for the last replies to reach clients.
-const FINAL_REPLIES_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Extra time that a node which has left waits for `piccolo leave` to read the outcome.
-const WATCHER_WAIT: Duration = Duration::from_secs(8);
-
 /// The reactor of a node. It runs on the main thread.
 #[derive(Debug)]
 pub(super) struct Reactor {
     poll: Poll,
     bell: Arc<Doorbell>,
     clock: Clock,
-    sockets: Sockets,
-    /// The gossip socket has not been read to its end.
-    has_datagrams: bool,
-    signals: Signals,
-    /// Read again on SIGHUP.
-    key_file: Option<PathBuf>,
-    /// Fingerprints of the cluster keys in effect.
-    fingerprints: Vec<String>,
-    /// Rate limit for warnings about datagrams that are not sealed with the cluster key.
-    auth_warnings: AuthWarnings,
-    /// Rate limit for warnings that `accept` failed.
-    accept_error_limiter: LogLimiter,
-    node: Node,
-    resolver: Resolver,
-    queues: ReactorQueues,
-    pinning: AutoPinning,
-    /// Per shard, the messages that are not in its queue yet, for example because it was full.
-    pending_handoffs: Vec<VecDeque<Handoff>>,
-    view: Arc<View>,
-    requests: Arc<Requests>,
-    shared: Arc<[SharedCounters]>,
-    routes: RouteTable,
-    counts: ReactorCounts,
-    progress: Progress,
-    load: LoadMeter,
-    accepted: u64,
-    /// How many of the accepted connections are clients.
-    clients_accepted: u64,
-    clients_max: u64,
-    /// A client has connected to the cluster port.
-    has_had_cluster_clients: bool,
     last_tick: Moment,
-    drain: Duration,
-    /// When the last stop signal was handled.
-    last_stop_signal: Option<Moment>,
-    /// The drain deadline: the node stops then even if slots are still to be migrated.
-    drain_until: Option<Moment>,
-    stop: Option<Stop>,
-    stop_at: Option<Moment>,
+    node: Node,
+    acceptor: Acceptor,
+    gossip: GossipSocket,
+    keys: ClusterKeys,
+    resolver: Resolver,
+    signals: Signals,
+    requests: Arc<Requests>,
+    shards: ReactorQueues,
+    shared: Arc<[SharedCounters]>,
+    pinning: AutoPinning,
+    wal: Option<WalThread>,
+    publisher: StatusPublisher,
+    shutdown: Shutdown,
 }
 
 /// Resources that are opened or started before the reactor, which takes ownership of them.
@@ -104,90 +71,44 @@ pub(super) struct ReactorResources {
     pub(super) poll: Poll,
     pub(super) bell: Arc<Doorbell>,
     pub(super) sockets: Sockets,
-    pub(super) queues: ReactorQueues,
-    pub(super) pinning: AutoPinning,
-    pub(super) view: Arc<View>,
+    pub(super) fd_budget: FdBudget,
+    pub(super) keys: ClusterKeys,
     pub(super) requests: Arc<Requests>,
+    pub(super) view: Arc<View>,
+    pub(super) shards: ReactorQueues,
     pub(super) shared: Arc<[SharedCounters]>,
+    pub(super) pinning: AutoPinning,
+    pub(super) wal: Option<WalThread>,
 }
 
 impl Reactor {
-    pub(super) fn new(
-        config: &Config,
-        me: NodeId,
-        keys: Option<Keys>,
-        resources: ReactorResources,
-    ) -> Result<Self, ServeError> {
-        let ReactorResources {
-            clock,
-            poll,
-            bell,
-            mut sockets,
-            queues,
-            pinning,
-            view,
-            requests,
-            shared,
-        } = resources;
-        let registry = poll.registry();
-        for (index, listener) in sockets.listeners.iter_mut().enumerate() {
-            registry
-                .register(&mut listener.socket, Token(index), Interest::READABLE)
-                .map_err(ServeError::System)?;
-        }
-        registry
-            .register(&mut sockets.gossip, GOSSIP, Interest::READABLE)
-            .map_err(ServeError::System)?;
-        let key_file = config.cluster_key.clone();
-        // Handle SIGHUP even without a key file: a closing terminal must not kill a node and lose
-        // its data.
-        let signals = Signals::watch(registry, SIGNALS, HANGUPS).map_err(ServeError::System)?;
-        let now = clock.now();
-        let keeps = queues.wal.as_ref().map_or(Persistence::Nothing, |wal| wal.keeps);
-        let (mut gossip, seeds) = datagrams::gossip(config, me, now)?;
-        let fingerprints = keys.as_ref().map(Keys::fingerprints).unwrap_or_default();
-        gossip.set_keys(keys);
-        let node_config = NodeConfig { down_grace: config.down_grace, keeps };
-        let resolver = Resolver::new(seeds, bell.clone());
-        let mut node = Node::new(node_config, gossip, now.moment);
-        if let Some(wal) = &queues.wal {
-            node.resume(&wal.roster, wal.had_entries, now.moment);
-        }
-        node.set_seeds(&resolver.literal_addresses(), now.moment);
-        let pending_handoffs = queues.shards.iter().map(|_| VecDeque::new()).collect();
+    pub(super) fn new(config: &Config, mut node: Node, with: ReactorResources) -> io::Result<Self> {
+        let (registry, Sockets { listeners, gossip }) = (with.poll.registry(), with.sockets);
+        let mut acceptor =
+            Acceptor::new(listeners, with.fd_budget, config.clients_max, with.shared.clone());
+        acceptor.register(registry)?;
+        let resolver = Resolver::new(config.start.seeds().to_vec(), with.bell.clone());
+        node.set_seeds(&resolver.literal_addresses(), with.clock.now().moment);
         Ok(Self {
-            poll,
-            bell,
-            clock,
-            sockets,
-            has_datagrams: false,
-            signals,
-            key_file,
-            fingerprints,
-            auth_warnings: AuthWarnings::default(),
-            accept_error_limiter: LogLimiter::default(),
-            node,
-            resolver,
-            queues,
-            pinning,
-            pending_handoffs,
-            view,
-            requests,
-            shared,
-            routes: RouteTable::default(),
-            counts: ReactorCounts::default(),
-            progress: Progress::default(),
-            load: LoadMeter::default(),
-            accepted: 0,
-            clients_accepted: 0,
-            clients_max: u64::from(config.clients_max),
-            has_had_cluster_clients: false,
+            gossip: GossipSocket::new(gossip, registry, GOSSIP)?,
+            // Handle SIGHUP even without a key file: a closing terminal must not kill a node and
+            // lose its data.
+            signals: Signals::watch(registry, SIGNALS, HANGUPS)?,
+            publisher: StatusPublisher::new(with.view, with.shared.clone()),
+            shutdown: Shutdown::new(config.drain, TICK),
             last_tick: Moment(0),
-            drain: config.drain,
-            last_stop_signal: None,
-            drain_until: None,
-            stop: None,
-            stop_at: None,
+            node,
+            acceptor,
+            resolver,
+            poll: with.poll,
+            bell: with.bell,
+            clock: with.clock,
+            keys: with.keys,
+            requests: with.requests,
+            shards: with.shards,
+            shared: with.shared,
+            pinning: with.pinning,
+            wal: with.wal,
         })
     }
 
@@ -196,52 +117,43 @@ impl Reactor {
         let mut events = Events::with_capacity(64);
         loop {
             self.wait(&mut events);
+            self.handle_events(&events);
+            self.receive_datagrams();
             let now = self.clock.now().moment;
-            for event in &events {
-                match event.token() {
-                    GOSSIP => self.has_datagrams = true,
-                    SIGNALS => self.handle_stop_signals(now),
-                    HANGUPS => self.handle_sighup(),
-                    Token(index) => {
-                        if let Some(listener) = self.sockets.listeners.get_mut(index) {
-                            listener.may_have_pending = true;
-                        }
-                    }
-                }
+            self.acceptor.accept(now, &self.shutdown, &mut self.shards);
+            self.receive_messages(now);
+            if now.since(self.last_tick) >= TICK {
+                self.tick(now);
             }
-            self.has_datagrams = self.has_datagrams && self.receive_datagrams();
-            let now = self.clock.now().moment;
-            self.accept(now);
-            self.tick(now);
-            if !self.is_replaying_wal() {
+            if !is_replaying(self.wal.as_ref()) {
                 self.node.advance(now);
-            } else if self.queues.wal.as_ref().is_some_and(WalThread::has_failed) {
+            } else if self.wal.as_ref().is_some_and(WalThread::has_failed) {
                 return Ok(());
             } else {
                 self.node.advance_replay(now);
             }
             self.run_actions(now);
-            self.flush_handoffs();
-            if let Some(stop) = self.poll_stop(now) {
+            self.shards.flush();
+            if let Some(stop) = self.poll_exit(now) {
                 return ServeError::from_stop(stop);
             }
         }
     }
 
-    /// Whether the WAL is being replayed. The node joins its cluster only after replay.
-    fn is_replaying_wal(&self) -> bool {
-        self.queues.wal.as_ref().is_some_and(|wal| !wal.is_replayed())
+    /// Tells the shard threads to exit. Returns the WAL thread, which must be stopped after them.
+    pub(super) fn stop_shards(&mut self) -> Option<WalThread> {
+        self.shards.stop();
+        self.wal.take()
     }
 
     fn wait(&mut self, events: &mut Events) {
         let now = self.clock.now().moment;
-        let node = if self.is_replaying_wal() { Moment::NEVER } else { self.node.deadline() };
+        let node =
+            if is_replaying(self.wal.as_ref()) { Moment::NEVER } else { self.node.deadline() };
         let due = node.min(self.last_tick + TICK).since(now);
         self.bell.announce_sleep();
-        let idle = !self.has_datagrams
-            && self.queues.routes.iter().all(|queue| queue.is_empty())
-            && self.sockets.listeners.iter().all(|listener| !listener.may_have_pending);
-        let timeout = if idle { due } else { Duration::ZERO };
+        let is_idle = !self.gossip.is_readable && self.shards.is_idle() && self.acceptor.is_idle();
+        let timeout = if is_idle { due } else { Duration::ZERO };
         if let Err(error) = self.poll.poll(events, Some(timeout))
             && error.kind() != io::ErrorKind::Interrupted
         {
@@ -250,137 +162,157 @@ impl Reactor {
         self.bell.mark_awake();
     }
 
-    /// The number of client connections, as last published by the shards.
-    fn connections(&self) -> u64 {
-        self.shared.iter().map(|shared| shared.connections.get()).sum()
+    fn handle_events(&mut self, events: &Events) {
+        let now = self.clock.now().moment;
+        for event in events {
+            match event.token() {
+                GOSSIP => self.gossip.is_readable = true,
+                SIGNALS => {
+                    if self.signals.stops() > 0 && self.shutdown.on_signal(now) {
+                        self.stop(now);
+                    }
+                }
+                HANGUPS => {
+                    self.signals.clear_hangups();
+                    if let Some(keys) = self.keys.reload() {
+                        self.node.set_keys(keys);
+                    }
+                }
+                token => self.acceptor.on_event(token),
+            }
+        }
     }
 
-    /// Handles route updates, resolved seeds and admin requests. Once per [`TICK`] it also reads
-    /// the shards' gauges and publishes the status.
-    fn tick(&mut self, now: Moment) {
-        for queue in &self.queues.routes {
-            while let Some(routes) = queue.pop() {
-                for route in &routes {
-                    self.node.observe_leader(now, self.routes.learn(route), route.leader);
-                }
+    fn receive_datagrams(&mut self) {
+        self.gossip.receive(|from, datagram| {
+            // Read the clock again: a lease grant must not start before its request.
+            let now = self.clock.now().moment;
+            if is_replaying(self.wal.as_ref()) {
+                self.node.receive_during_replay(now, from, datagram);
+            } else if let Err(reject) = self.node.receive(now, from, datagram) {
+                self.keys.log_rejected(now, from, &reject, self.node.cluster().is_some());
             }
+        });
+    }
+
+    /// Handles what other threads have sent: route updates, resolved seeds and admin requests.
+    fn receive_messages(&mut self, now: Moment) {
+        for route in self.shards.take_routes() {
+            self.node.observe_leader(now, self.publisher.routes.learn(&route), route.leader);
         }
         if let Some(seeds) = self.resolver.answer(now) {
             self.node.set_seeds(&seeds, now);
         }
-        self.handle_admin_requests(now);
-        if now.since(self.last_tick) < TICK {
-            return;
+        while let Some(request) = self.requests.pop() {
+            match request {
+                AdminRequest::Leave => self.leave(now),
+                AdminRequest::Stop if self.shutdown.is_requested() => {}
+                AdminRequest::Stop => self.stop(now),
+                AdminRequest::Remove(name) => self.remove(now, &name),
+                AdminRequest::Recover(names) => {
+                    for name in names {
+                        self.remove(now, &name);
+                    }
+                }
+                AdminRequest::PauseMoves(paused) => self.node.pause_rebalancing(paused),
+            }
         }
+    }
+
+    /// The periodic work: reads the shards' gauges, and publishes the status.
+    fn tick(&mut self, now: Moment) {
         self.last_tick = now;
         if self.node.seeks_former_members() {
             self.resolver.retry_if_due(now);
         }
         self.pinning.tick(now);
         piccolo_store::allocator::age_spares();
-        if let Some(wal) = &self.queues.wal {
+        let wal = self.wal.as_ref();
+        if let Some(wal) = wal {
             self.node.roster_written(now, wal.roster_written());
         }
-        let cluster_clients = if self.has_had_cluster_clients { self.connections() } else { 0 };
-        self.node.observe(now, Observed::of(&self.shared, cluster_clients));
+        self.node.observe(now, Observed::of(&self.shared, self.acceptor.cluster_clients()));
         self.node.observe_links(now, &self.shared);
-        let elsewhere = self.node.are_others_migrating();
-        let mut report = status::report(&self.shared, elsewhere, &mut self.progress, now);
-        report.load = Some(self.load.measure(now, &self.shared));
-        report.loading = self.queues.wal.as_ref().is_some_and(|wal| !wal.is_replayed());
-        self.node.report(report);
-        let uptime = now.since(Moment(0)).as_secs();
-        self.counts.gossip = self.node.gossip_stats();
-        self.counts.supporters = self.node.lease_grant_count(now);
-        let (node, routes, counts) = (&self.node, &self.routes, &self.counts);
-        let mut status = status::status(node, routes, &self.shared, uptime, counts);
-        status.cluster_keys.clone_from(&self.fingerprints);
-        if let Some(wal) = self.queues.wal.as_ref().filter(|wal| wal.keeps == Persistence::Keys) {
-            status::add_disk_status(&mut status, wal, &self.shared);
-        }
-        self.view.publish(status);
-        for listener in &mut self.sockets.listeners {
-            listener.may_have_pending |= std::mem::take(&mut listener.needs_retry);
-        }
+        self.publisher.report(now, &mut self.node, is_replaying(wal));
+        let (refusals, fingerprints) = (self.acceptor.refusals, self.keys.fingerprints());
+        self.publisher.publish(now, &self.node, refusals, fingerprints, wal);
+        self.acceptor.retry_failed();
     }
 
     fn run_actions(&mut self, now: Moment) {
         while let Some(action) = self.node.next_action() {
             match action {
-                NodeAction::Send { to, datagram } => {
-                    if let Err(error) = self.sockets.gossip.send_to(&datagram, to) {
-                        tracing::debug!("cannot send a datagram to {to}: {error}");
-                    }
-                }
+                NodeAction::Send { to, datagram } => self.gossip.send(&datagram, to),
                 NodeAction::Write(number, roster) => {
-                    if let Some(wal) = &self.queues.wal {
+                    if let Some(wal) = &self.wal {
                         wal.write_roster(number, roster);
                     }
                 }
                 NodeAction::Resolve => self.resolver.start_lookup(),
-                NodeAction::Control(control) => self.broadcast_to_shards(&control),
+                NodeAction::Control(control) => self.shards.broadcast(&control),
                 NodeAction::Say(text) => tracing::info!("{text}"),
                 NodeAction::Warn(text) => tracing::warn!("{text}"),
                 NodeAction::Stop(stop) => {
-                    self.broadcast_to_shards(&Control::EndClients);
-                    self.stop.get_or_insert(stop);
-                    self.stop_at.get_or_insert(now + FINAL_REPLIES_TIMEOUT);
+                    self.shards.broadcast(&Control::EndClients);
+                    self.shutdown.on_departed(now, stop);
                 }
             }
         }
     }
 
-    fn broadcast_to_shards(&mut self, control: &Control) {
-        for queue in &mut self.pending_handoffs {
-            queue.push_back(Handoff::Control(control.clone()));
+    fn remove(&mut self, now: Moment, name: &str) {
+        match self.node.remove(now, name) {
+            Ok(()) => tracing::info!("{name} was removed permanently by an operator"),
+            Err(why) => tracing::warn!("cannot remove {name}: {why}"),
         }
     }
 
-    fn flush_handoffs(&mut self) {
-        for ((pending_handoffs, queue), bell) in
-            self.pending_handoffs.iter_mut().zip(&self.queues.shards).zip(&self.queues.bells)
-        {
-            let has_pending = !pending_handoffs.is_empty();
-            while let Some(handoff) = pending_handoffs.pop_front() {
-                if let Err(rejected) = queue.push(handoff) {
-                    pending_handoffs.push_front(rejected);
-                    break;
-                }
-            }
-            if has_pending {
-                bell.ring();
-            }
+    /// Migrates all slots to other nodes, without a time limit.
+    fn leave(&mut self, now: Moment) {
+        if !self.node.leaving() {
+            tracing::info!(
+                "leaving the cluster: this node serves until other members hold its slots"
+            );
+        }
+        self.node.leave(now, false);
+    }
+
+    /// Stops on the assumption that the node will be restarted: within `--drain`, even during a
+    /// leave. A second call stops at once.
+    fn stop(&mut self, now: Moment) {
+        let was_leaving = self.node.leaving();
+        if !self.shutdown.is_requested() {
+            self.node.leave(now, true);
+        }
+        if self.shutdown.start_drain(now) {
+            let others = self.node.members().filter(|member| member.id != self.node.me());
+            let states = others.map(|member| member.state);
+            let keeps = self.wal.as_ref().map_or(Persistence::Nothing, |wal| wal.keeps);
+            tracing::info!("{}", self.shutdown.drain_message(states, keeps, was_leaving));
+        } else {
+            tracing::warn!("stopping at once");
+            self.node.abandon(now);
+            self.run_actions(now);
+            self.shutdown.exit_at_once(now);
         }
     }
 
-    fn poll_stop(&mut self, now: Moment) -> Option<Stop> {
-        if self.drain_until.is_some_and(|until| until <= now) && self.stop.is_none() {
+    /// Ends an expired drain. Returns the reason to exit, once it is time.
+    fn poll_exit(&mut self, now: Moment) -> Option<Stop> {
+        if self.shutdown.has_drain_expired(now) {
             tracing::info!("the shutdown timeout has expired (--drain)");
             self.node.abandon(now);
             self.run_actions(now);
         }
-        let until = self.stop_at?;
-        let extra = if self.drain_until.is_none() { WATCHER_WAIT } else { Duration::ZERO };
-        if self.view.is_departure_watched() && now < until + extra {
+        if !self.shutdown.is_exiting() {
             return None;
         }
-        // Gossip's leave message needs no time, but the shards' gauges lag by up to a tick.
-        let is_due = until <= now
-            || (self.connections() == 0 && until + TICK <= now + FINAL_REPLIES_TIMEOUT);
-        if is_due { self.stop.take() } else { None }
+        let is_watched = self.publisher.view.is_departure_watched();
+        self.shutdown.poll_exit(now, is_watched, self.acceptor.connections())
     }
+}
 
-    /// Tells the shard threads to exit. Returns the WAL thread, which must be stopped after them.
-    pub(super) fn stop_shards(&mut self) -> Option<WalThread> {
-        for (queue, bell) in self.queues.shards.iter().zip(&self.queues.bells) {
-            let mut stop = Handoff::Stop;
-            while let Err(rejected) = queue.push(stop) {
-                stop = rejected;
-                bell.ring();
-                std::thread::yield_now();
-            }
-            bell.ring();
-        }
-        self.queues.wal.take()
-    }
+/// Whether the WAL is being replayed. The node joins its cluster only after replay.
+fn is_replaying(wal: Option<&WalThread>) -> bool {
+    wal.is_some_and(|wal| !wal.is_replayed())
 }

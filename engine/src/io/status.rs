@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 
 use piccolo_admin_api::status::WholeDatabase;
 use piccolo_admin_api::status::{
-    BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MemberStatus, MovesHealth,
-    NodeHealth, RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
+    BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, MovesHealth, NodeHealth,
+    RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
 };
 use piccolo_core::node::{MigrationTotals, Node, PendingMigrations, Progress};
 use piccolo_core::shard::{Gauge, SharedCounters};
@@ -18,7 +18,6 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
-use super::wal_thread::WalThread;
 use crate::admin::Status;
 
 /// The leader of every slot, as reported by the shards.
@@ -239,22 +238,7 @@ pub fn status(
         leaving: node.leaving(),
         departure: node.departure(),
         majority: node.sees_majority(),
-        members: node
-            .members()
-            .map(|member| MemberStatus {
-                name: member.name.clone(),
-                id: format!("{:032x}", member.id.0),
-                state: state(node, member),
-                lapsed: node.has_grace_expired_without_data(member),
-                peer: member.peer.to_string(),
-                client: address_if_known(member, member.client),
-                cluster_client: address_if_known(member, member.cluster_client),
-                admin: address_if_known(member, member.admin),
-                zone: member.zone.clone(),
-                weight: member.weight,
-                shards: member.shards,
-            })
-            .collect(),
+        members: node.members().map(|member| member_status(node, member)).collect(),
         ring: placement
             .ranges()
             .map(|(range, owners)| RangeStatus {
@@ -276,23 +260,24 @@ pub fn status(
     }
 }
 
-fn address_if_known(member: &Member, address: SocketAddr) -> String {
-    if member.is_known_only_from_roster() { String::new() } else { address.to_string() }
+fn member_status(node: &Node, member: &Member) -> MemberStatus {
+    MemberStatus {
+        name: member.name.clone(),
+        id: format!("{:032x}", member.id.0),
+        state: state(node, member),
+        lapsed: node.has_grace_expired_without_data(member),
+        peer: member.peer.to_string(),
+        client: address_if_known(member, member.client),
+        cluster_client: address_if_known(member, member.cluster_client),
+        admin: address_if_known(member, member.admin),
+        zone: member.zone.clone(),
+        weight: member.weight,
+        shards: member.shards,
+    }
 }
 
-/// Adds the state of the data directory, and the progress of WAL replay, to `status`.
-pub(super) fn add_disk_status(status: &mut Status, thread: &WalThread, shared: &[SharedCounters]) {
-    let wal = &shared[0].wal_writer;
-    if !thread.is_replayed() {
-        status.not_ready_because =
-            Some(format!("replaying its WAL: {:.0} %", 100.0 * wal.read_ratio()));
-    }
-    status.disk = Some(DiskStatus {
-        directory: thread.path.display().to_string(),
-        state: DiskState::of(SharedCounters::disk_fault(shared)),
-        log_bytes: wal.bytes.get(),
-        free_bytes: wal.free_bytes.get(),
-    });
+fn address_if_known(member: &Member, address: SocketAddr) -> String {
+    if member.is_known_only_from_roster() { String::new() } else { address.to_string() }
 }
 
 fn shard_status(shard: u16, shared: &SharedCounters) -> ShardStatus {

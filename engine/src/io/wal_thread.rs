@@ -2,17 +2,17 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
 
-use crossbeam_queue::ArrayQueue;
+use crossbeam_queue::{ArrayQueue, SegQueue};
 use piccolo_core::node::Persistence;
-use piccolo_core::shard::SharedCounters;
+use piccolo_core::shard::{Shard, SharedCounters};
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 use piccolo_text::log_limiter::LogLimiter;
-use piccolo_wal::message::{DiskFault, DiskStatus};
+use piccolo_wal::message::{Block, DiskFault, DiskStatus, ReplayBatch};
 use piccolo_wal::{DiskError, Writer};
 
 use super::clock::Clock;
@@ -20,10 +20,12 @@ use super::data_directory::DataDirectory;
 use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::fs_directory::FsDirectory;
-use super::wal_channel::{WalChannel, WalEndpoint};
 
 /// Interval between two log lines on the progress of replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Maximum number of batches of WAL items that replay reads ahead of a shard.
+const READ_AHEAD: usize = 4;
 
 /// The reactor's handle to the WAL thread.
 #[derive(Debug)]
@@ -116,6 +118,69 @@ impl WalThread {
             .join()
             .unwrap_or(Ok(()))
             .map_err(|error| ServeError::from_disk_error(self.keeps, &self.path, error))
+    }
+}
+
+/// The queues between one shard and the WAL thread.
+#[derive(Debug)]
+struct WalChannel {
+    bell: Arc<Doorbell>,
+    /// For replay at startup: batches of WAL items, the number of batches applied, and whether the
+    /// shard rejected any.
+    items: ArrayQueue<ReplayBatch>,
+    applied: AtomicUsize,
+    refused: AtomicBool,
+    /// Holds only the latest disk status.
+    disk_status: ArrayQueue<DiskStatus>,
+    /// Bounded by backpressure in the shard, whose writes wait while too much is not on disk.
+    blocks: SegQueue<Block>,
+}
+
+impl WalChannel {
+    fn new(bell: Arc<Doorbell>) -> Self {
+        Self {
+            bell,
+            items: ArrayQueue::new(READ_AHEAD),
+            applied: AtomicUsize::new(0),
+            refused: AtomicBool::new(false),
+            disk_status: ArrayQueue::new(1),
+            blocks: SegQueue::new(),
+        }
+    }
+}
+
+/// The shard's end of a [`WalChannel`].
+#[derive(Debug)]
+pub(super) struct WalEndpoint {
+    channel: Arc<WalChannel>,
+    writer: Thread,
+}
+
+impl WalEndpoint {
+    /// Whether both queues to the shard are empty.
+    pub(super) fn is_idle(&self) -> bool {
+        self.channel.items.is_empty() && self.channel.disk_status.is_empty()
+    }
+
+    /// Passes replayed items and the disk status to the shard. Replays only one batch per turn, so
+    /// that clients still get replies during replay.
+    pub(super) fn receive(&self, shard: &mut Shard) {
+        if let Some(items) = self.channel.items.pop() {
+            self.channel.refused.fetch_or(shard.replay(&items).is_err(), SeqCst);
+            self.channel.applied.fetch_add(1, SeqCst);
+            self.writer.unpark();
+        }
+        if let Some(disk_status) = self.channel.disk_status.pop() {
+            shard.on_disk_status(disk_status);
+        }
+    }
+
+    /// Sends the blocks that are due to the WAL thread; all blocks, in the shard's `last` turn.
+    pub(super) fn send_blocks(&self, shard: &mut Shard, last: bool) {
+        while let Some(block) = shard.take_block(last) {
+            self.channel.blocks.push(block);
+            self.writer.unpark();
+        }
     }
 }
 

@@ -1,32 +1,25 @@
 //! The event loop of one shard's thread: polls its sockets and queues, and drives the shard.
 
+mod connections;
 mod process_stats;
 mod socket;
-mod writes;
 
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use mio::net::TcpStream;
-use mio::{Events, Interest, Poll, Token};
-use piccolo_core::shard::{Action, ConnectionId, MeshBatch, NewClient};
+use mio::{Events, Poll};
+use piccolo_core::shard::{Action, MeshBatch, NewClient};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use super::clock::Clock;
-use super::doorbell::BELL;
 use super::handoff::{Handoff, ShardQueues};
 use super::shards::OwnShard;
 use crate::admin::AdminRequest;
+use connections::Connections;
 use process_stats::ProcessSampler;
-use socket::{ReadResult, Socket};
-
-/// Maximum bytes read from one connection per turn.
-const READ_BYTES_MAX: usize = 64 << 10;
-
-/// Read budget of all connections per turn: eight full reads may each need a new huge page, which
-/// takes some 0.5 ms.
-const TURN_READ_BYTES_MAX: usize = 512 << 10;
+use socket::Socket;
 
 /// Maximum events returned by one poll.
 const EVENTS_MAX: usize = 1024;
@@ -38,17 +31,9 @@ const QUEUE_FULL_RETRY: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct Worker {
     shard: OwnShard,
-    poll: Poll,
+    connections: Connections,
     queues: ShardQueues,
     clock: Clock,
-    /// Indexed by the index of the connection id.
-    sockets: Vec<Option<Socket>>,
-    /// Connections that may have more to read.
-    unread: Vec<ConnectionId>,
-    /// Connections to write to at the end of the turn: they used up their write budget, or became
-    /// writable again.
-    unwritten: Vec<ConnectionId>,
-    buffer: Box<[u8]>,
     /// Per sibling, the batch that did not fit into its queue.
     pending_batches: Vec<Option<MeshBatch>>,
     /// Route updates that are not yet sent to the reactor.
@@ -62,16 +47,11 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(shard: OwnShard, poll: Poll, queues: ShardQueues, clock: Clock) -> Self {
         let pending_batches = queues.outbound.iter().map(|_| None).collect();
-        let buffer = vec![0; READ_BYTES_MAX].into_boxed_slice();
         Self {
             shard,
-            poll,
+            connections: Connections::new(poll, clock),
             queues,
             clock,
-            sockets: Vec::new(),
-            unread: Vec::new(),
-            unwritten: Vec::new(),
-            buffer,
             pending_batches,
             routes: Vec::new(),
             busy_since: None,
@@ -91,7 +71,7 @@ impl Worker {
             self.record_busy_time(now.moment);
             self.busy_since = Some(now.moment);
             self.shard.lock().set_now(now);
-            self.handle_events(&events);
+            self.connections.handle_events(self.shard.lock(), &events);
             self.receive_handoffs();
             self.receive_batches();
             if let Some(wal) = &self.queues.wal {
@@ -100,14 +80,14 @@ impl Worker {
             if let Some(process) = self.process_sampler.sample_if_due(now.moment) {
                 self.shard.lock().set_process_stats(process);
             }
-            self.read_all();
+            self.connections.read_all(self.shard.lock());
             self.refresh_clock();
             self.shard.turn();
             if let Some(wal) = &self.queues.wal {
                 wal.send_blocks(self.shard.lock(), self.stopped);
             }
             self.run_actions();
-            self.flush();
+            self.connections.flush(self.shard.lock());
             self.send_batches();
         }
     }
@@ -117,11 +97,7 @@ impl Worker {
         self.queues.bell.announce_sleep();
         let timeout = if self.queues.is_idle() { timeout } else { Duration::ZERO };
         self.shard.unlock();
-        if let Err(error) = self.poll.poll(events, Some(timeout))
-            && error.kind() != std::io::ErrorKind::Interrupted
-        {
-            panic!("the system's event queue failed: {error}");
-        }
+        self.connections.poll(events, timeout);
         self.queues.bell.mark_awake();
     }
 
@@ -134,12 +110,7 @@ impl Worker {
     }
 
     fn timeout(&mut self) -> Duration {
-        if !self.unwritten.is_empty()
-            || self
-                .unread
-                .iter()
-                .any(|connection_id| self.shard.lock().read_capacity(*connection_id) > 0)
-        {
+        if self.connections.has_work(self.shard.lock()) {
             return Duration::ZERO;
         }
         let now = self.clock.now().moment;
@@ -149,55 +120,19 @@ impl Worker {
         if full { due.min(QUEUE_FULL_RETRY) } else { due }
     }
 
-    fn handle_events(&mut self, events: &Events) {
-        for event in events {
-            if event.token() == BELL {
-                continue;
-            }
-            let index = event.token().0;
-            let Some(Some(socket)) = self.sockets.get_mut(index) else { continue };
-            let connection_id = socket.id;
-            if socket.connecting {
-                match socket.connect_result() {
-                    None => continue,
-                    Some(false) => {
-                        self.drop_socket(connection_id);
-                        continue;
-                    }
-                    Some(true) => {
-                        socket.connecting = false;
-                        self.shard.lock().connected(connection_id);
-                    }
-                }
-            }
-            // Writability is reported again with every read event, so act only on a change.
-            if event.is_writable() && !std::mem::replace(&mut socket.writable, true) {
-                self.unwritten.push(connection_id);
-                socket.queued = true;
-            }
-            socket.read_closed |= event.is_read_closed();
-            if (event.is_readable() || event.is_read_closed() || event.is_error())
-                && !socket.readable
-            {
-                socket.readable = true;
-                self.unread.push(connection_id);
-            }
-        }
-    }
-
     fn receive_handoffs(&mut self) {
         while let Some(handoff) = self.queues.handoffs.pop() {
             match handoff {
                 Handoff::Client(stream, address, listener_kind) => {
                     let local = stream.local_addr().unwrap_or_else(|_| ([0; 4], 0).into());
                     let descriptor = stream.as_raw_fd();
-                    let newcomer = NewClient { address, local, door: listener_kind, descriptor };
-                    let connection_id = self.shard.lock().accept(newcomer);
-                    self.register_socket(connection_id, stream, false, false);
+                    let client = NewClient { address, local, door: listener_kind, descriptor };
+                    let connection_id = self.shard.lock().accept(client);
+                    self.register(Socket::new(connection_id, stream, false, false));
                 }
                 Handoff::Link(stream) => {
                     let connection_id = self.shard.lock().accept_link();
-                    self.register_socket(connection_id, stream, false, true);
+                    self.register(Socket::new(connection_id, stream, false, true));
                 }
                 Handoff::Control(control) => self.shard.lock().control(control),
                 Handoff::Stop => self.stopped = true,
@@ -220,80 +155,8 @@ impl Worker {
         }
     }
 
-    /// Registers a connection with this thread's poll; its token is the index of its id.
-    fn register_socket(
-        &mut self,
-        connection_id: ConnectionId,
-        stream: TcpStream,
-        connecting: bool,
-        is_link: bool,
-    ) {
-        let mut socket = Socket::new(connection_id, stream, connecting, is_link);
-        let index = connection_id.index as usize;
-        let interest = Interest::READABLE | Interest::WRITABLE;
-        let registered = self.poll.registry().register(socket.stream(), Token(index), interest);
-        if let Err(error) = registered {
-            tracing::warn!("cannot register a connection for polling: {error}");
-            return self.shard.lock().closed(connection_id);
-        }
-        if self.sockets.len() <= index {
-            self.sockets.resize_with(index + 1, || None);
-        }
-        self.sockets[index] = Some(socket);
-    }
-
-    /// Reads once from every readable connection that is not under backpressure. If the budget runs
-    /// out, the next turn continues with the remaining connections.
-    fn read_all(&mut self) {
-        let mut unread = std::mem::take(&mut self.unread);
-        let (mut budget, mut still_readable) = (TURN_READ_BYTES_MAX, 0);
-        unread.retain(|connection_id| {
-            if budget == 0 {
-                return true;
-            }
-            let more = self.read(*connection_id, &mut budget);
-            still_readable += usize::from(more);
-            more
-        });
-        unread.rotate_left(still_readable);
-        self.unread = unread;
-    }
-
-    /// Returns whether there may be more to read. Subtracts the bytes read from the budget.
-    fn read(&mut self, connection_id: ConnectionId, budget: &mut usize) -> bool {
-        let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) else {
-            return false;
-        };
-        if socket.id != connection_id || socket.at_eof {
-            return false;
-        }
-        let wanted = self.shard.lock().read_capacity(connection_id).min(READ_BYTES_MAX);
-        if wanted == 0 {
-            return true;
-        }
-        match socket.read(&mut self.buffer[..wanted]) {
-            ReadResult::Bytes(bytes) => {
-                let (more, is_link) = (socket.readable, socket.is_link);
-                *budget = budget.saturating_sub(bytes);
-                // Requests from peers are executed at once, those of clients later in the turn.
-                if is_link {
-                    self.refresh_clock();
-                }
-                self.shard.lock().received(connection_id, &self.buffer[..bytes]);
-                more
-            }
-            ReadResult::WouldBlock => false,
-            ReadResult::Eof => {
-                if self.shard.lock().received_eof(connection_id) {
-                    self.drop_socket(connection_id);
-                }
-                false
-            }
-            ReadResult::Failed => {
-                self.drop_socket(connection_id);
-                false
-            }
-        }
+    fn register(&mut self, socket: Socket) {
+        self.connections.register(self.shard.lock(), socket);
     }
 
     fn run_actions(&mut self) {
@@ -301,14 +164,14 @@ impl Worker {
             match action {
                 Action::Connect { stream: connection_id, address } => {
                     match TcpStream::connect(address) {
-                        Ok(stream) => self.register_socket(connection_id, stream, true, true),
+                        Ok(stream) => self.register(Socket::new(connection_id, stream, true, true)),
                         Err(error) => {
                             tracing::debug!("cannot connect to {address}: {error}");
                             self.shard.lock().closed(connection_id);
                         }
                     }
                 }
-                Action::Close(connection_id) => self.deregister_socket(connection_id),
+                Action::Close(connection_id) => self.connections.close(connection_id),
                 Action::Stop => {
                     tracing::info!("a client sent SHUTDOWN");
                     if self.queues.requests.push(AdminRequest::Stop).is_err() {
@@ -342,22 +205,6 @@ impl Worker {
                 self.pending_batches[to] = Some(rejected);
             }
             self.queues.bells[to].ring();
-        }
-    }
-
-    /// Closes a connection and notifies the shard.
-    fn drop_socket(&mut self, connection_id: ConnectionId) {
-        self.deregister_socket(connection_id);
-        self.shard.lock().closed(connection_id);
-    }
-
-    fn deregister_socket(&mut self, connection_id: ConnectionId) {
-        let Some(entry) = self.sockets.get_mut(connection_id.index as usize) else { return };
-        if let Some(socket) = entry.take_if(|socket| socket.id == connection_id) {
-            let mut socket = socket;
-            if let Err(error) = self.poll.registry().deregister(socket.stream()) {
-                tracing::debug!("cannot deregister a connection: {error}");
-            }
         }
     }
 }

@@ -14,7 +14,7 @@ const SENDERS_MAX: usize = 16;
 
 /// The unauthenticated senders that were logged in the last minute.
 #[derive(Debug, Default)]
-pub(in crate::io) struct AuthWarnings {
+pub(super) struct AuthWarnings {
     /// The oldest first.
     logged: VecDeque<(SocketAddr, Moment)>,
     overflow_limiter: LogLimiter,
@@ -22,16 +22,16 @@ pub(in crate::io) struct AuthWarnings {
 
 /// This node's own state, which decides the advice in a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::io) struct OwnState {
+pub(super) struct OwnState {
     /// Whether it has a key.
-    pub(in crate::io) has_key: bool,
+    pub(super) has_key: bool,
     /// Whether it is in a cluster.
-    pub(in crate::io) in_cluster: bool,
+    pub(super) in_cluster: bool,
 }
 
 impl AuthWarnings {
     /// The warning to log for a dropped datagram, if any.
-    pub(in crate::io) fn warning_for(
+    pub(super) fn warning_for(
         &mut self,
         now: Moment,
         from: SocketAddr,

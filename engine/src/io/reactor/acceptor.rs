@@ -1,54 +1,125 @@
 //! Accepts TCP connections, and assigns each to a shard or refuses it.
 
-use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
 
 use mio::net::TcpStream;
-use piccolo_core::shard::ListenerKind;
-use piccolo_schema::kv::Reason;
+use mio::{Interest, Registry, Token};
+use piccolo_core::shard::{ListenerKind, SharedCounters};
+use piccolo_schema::kv::{self, PREFACE, Reason, Refusal};
 use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
 
-use super::super::handoff::Handoff;
-use super::super::listeners::{ConnectionKind, LISTENER_COUNT};
-use super::super::refusal::encode_refusal;
-use super::Reactor;
+use super::shutdown::Shutdown;
+use crate::io::fd_budget::FdBudget;
+use crate::io::handoff::{Handoff, ReactorQueues};
+use crate::io::listeners::{ConnectionKind, LISTENER_COUNT, Listener};
 
 /// Maximum connections accepted per listener in one pass, so that gossip is not starved.
 const ACCEPT_MAX: usize = 256;
 
-/// When to call `accept` again after it failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Retry {
-    /// No connection is pending, and an event will report the next one.
-    OnEvent,
-    /// Only this one attempt failed.
-    AtOnce,
-    /// Out of descriptors or memory; no event reports when they are available again.
-    Later,
+/// The listeners of the client, cluster and peer ports, and the admission of clients.
+#[derive(Debug)]
+pub(super) struct Acceptor {
+    listeners: [Listener; LISTENER_COUNT],
+    readiness: [Readiness; LISTENER_COUNT],
+    fd_budget: FdBudget,
+    clients_max: u64,
+    shared: Arc<[SharedCounters]>,
+    clients_accepted: u64,
+    has_had_cluster_clients: bool,
+    error_limiter: LogLimiter,
+    pub(super) refusals: Refusals,
 }
 
-impl Reactor {
+/// The number of refused clients, by cause.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Refusals {
+    pub(super) full: u64,
+    pub(super) leaving: u64,
+}
+
+/// What is known about a listener, whose events are edge-triggered.
+#[derive(Clone, Copy, Debug, Default)]
+struct Readiness {
+    may_have_pending: bool,
+    /// `accept` lacked descriptors or memory. No event reports when they are available again.
+    needs_retry: bool,
+}
+
+impl Acceptor {
+    pub(super) fn new(
+        listeners: [Listener; LISTENER_COUNT],
+        fd_budget: FdBudget,
+        clients_max: u32,
+        shared: Arc<[SharedCounters]>,
+    ) -> Self {
+        Self {
+            listeners,
+            readiness: Default::default(),
+            fd_budget,
+            clients_max: clients_max.into(),
+            shared,
+            clients_accepted: 0,
+            has_had_cluster_clients: false,
+            error_limiter: LogLimiter::default(),
+            refusals: Refusals::default(),
+        }
+    }
+
+    /// Registers each listener with its index as the token.
+    pub(super) fn register(&mut self, registry: &Registry) -> io::Result<()> {
+        self.listeners.iter_mut().enumerate().try_for_each(|(index, listener)| {
+            registry.register(&mut listener.socket, Token(index), Interest::READABLE)
+        })
+    }
+
+    /// Records an event. Ignores a token that is not a listener's.
+    pub(super) fn on_event(&mut self, Token(index): Token) {
+        if let Some(readiness) = self.readiness.get_mut(index) {
+            readiness.may_have_pending = true;
+        }
+    }
+
+    /// Whether no connection waits to be accepted.
+    pub(super) fn is_idle(&self) -> bool {
+        self.readiness.iter().all(|readiness| !readiness.may_have_pending)
+    }
+
+    /// Makes the next pass retry the listeners that lacked descriptors or memory.
+    pub(super) fn retry_failed(&mut self) {
+        for readiness in &mut self.readiness {
+            readiness.may_have_pending |= std::mem::take(&mut readiness.needs_retry);
+        }
+    }
+
+    /// The number of client connections, as last published by the shards.
+    pub(super) fn connections(&self) -> u64 {
+        self.shared.iter().map(|shared| shared.connections.get()).sum()
+    }
+
+    /// An upper bound on the number of clients of the cluster port.
+    pub(super) fn cluster_clients(&self) -> u64 {
+        if self.has_had_cluster_clients { self.connections() } else { 0 }
+    }
+
     /// Accepts the pending connections of all listeners.
-    pub(super) fn accept(&mut self, now: Moment) {
+    pub(super) fn accept(&mut self, now: Moment, shutdown: &Shutdown, shards: &mut ReactorQueues) {
         for index in 0..LISTENER_COUNT {
             for _ in 0..ACCEPT_MAX {
-                let listener = &mut self.sockets.listeners[index];
-                if !listener.may_have_pending {
+                if !self.readiness[index].may_have_pending {
                     break;
                 }
-                match listener.socket.accept() {
-                    Ok((stream, address)) => match listener.kind {
-                        ConnectionKind::Client(listener_kind) => {
-                            self.admit_client(stream, address, listener_kind);
+                let listener = &self.listeners[index];
+                match (listener.socket.accept(), listener.kind) {
+                    (Ok((stream, _)), ConnectionKind::Peer) => shards.assign(Handoff::Link(stream)),
+                    (Ok((stream, address)), ConnectionKind::Client(kind)) => {
+                        if self.admit(&stream, kind, shutdown) {
+                            shards.assign(Handoff::Client(stream, address, kind));
                         }
-                        ConnectionKind::Peer => self.assign_to_next_shard(Handoff::Link(stream)),
-                    },
-                    Err(error) => {
-                        let limiter = &mut self.accept_error_limiter;
-                        let retry = Self::accept_failed(limiter, now, &error);
-                        listener.may_have_pending = retry == Retry::AtOnce;
-                        listener.needs_retry = retry == Retry::Later;
+                    }
+                    (Err(error), _) => {
+                        self.readiness[index] = self.readiness_after(now, &error);
                         break;
                     }
                 }
@@ -56,68 +127,117 @@ impl Reactor {
         }
     }
 
-    /// Assigns a connection to the next shard, round-robin. It stays there until it closes.
-    fn assign_to_next_shard(&mut self, handoff: Handoff) {
-        self.accepted += 1;
-        let shard = (self.accepted % self.queues.shards.len() as u64) as usize;
-        self.pending_handoffs[shard].push_back(handoff);
-    }
-
     /// Decides when to retry after an `accept` error, and logs unexpected errors.
-    fn accept_failed(limiter: &mut LogLimiter, now: Moment, error: &io::Error) -> Retry {
+    fn readiness_after(&mut self, now: Moment, error: &io::Error) -> Readiness {
         match error.kind() {
-            io::ErrorKind::WouldBlock => return Retry::OnEvent,
-            io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted => return Retry::AtOnce,
-            _ => {}
+            ErrorKind::WouldBlock => Readiness::default(),
+            ErrorKind::ConnectionAborted | ErrorKind::Interrupted => {
+                Readiness { may_have_pending: true, needs_retry: false }
+            }
+            _ => {
+                if self.error_limiter.allow(now) {
+                    tracing::warn!("cannot accept a connection: {error} (see `ulimit -n`)");
+                }
+                Readiness { may_have_pending: false, needs_retry: true }
+            }
         }
-        if limiter.allow(now) {
-            tracing::warn!("cannot accept a connection: {error} (see `ulimit -n`)");
-        }
-        Retry::Later
     }
 
-    fn admit_client(
-        &mut self,
-        mut stream: TcpStream,
-        address: SocketAddr,
-        listener_kind: ListenerKind,
-    ) {
-        let refusal = match listener_kind {
+    /// Returns whether the client is admitted, and otherwise sends it the refusal.
+    fn admit(&mut self, stream: &TcpStream, kind: ListenerKind, shutdown: &Shutdown) -> bool {
+        match kind {
             // Cluster clients connect lazily, possibly while this node still leads slots or can
             // redirect, so they are accepted during a drain. At the very end the connection is just
             // closed, which makes them reload the slot map; an error reply would reach the user.
-            ListenerKind::Cluster if self.stop.is_some() => {
-                self.counts.clients_refused_leaving += 1;
-                return;
+            ListenerKind::Cluster if shutdown.is_exiting() => self.refusals.leaving += 1,
+            ListenerKind::Client if shutdown.is_requested() || shutdown.is_exiting() => {
+                self.refusals.leaving += 1;
+                refuse(stream, Reason::Leaving, "this node is leaving");
             }
-            ListenerKind::Client if self.drain_until.is_some() || self.stop.is_some() => {
-                self.counts.clients_refused_leaving += 1;
-                Some((Reason::Leaving, "this node is leaving"))
+            _ if self.clients() >= self.clients_max || !self.fd_budget.has_room_for(stream) => {
+                self.refusals.full += 1;
+                refuse(stream, Reason::Busy, "max number of clients reached");
             }
-            _ if self.clients() >= self.clients_max
-                || !self.sockets.fd_budget.has_room_for(&stream) =>
-            {
-                self.counts.clients_refused_full += 1;
-                Some((Reason::Busy, "max number of clients reached"))
+            _ => {
+                self.has_had_cluster_clients |= kind == ListenerKind::Cluster;
+                self.clients_accepted += 1;
+                return true;
             }
-            _ => None,
-        };
-        if let Some((reason, detail)) = refusal {
-            let reply = encode_refusal(&stream, reason, detail);
-            if !reply.is_empty() {
-                // Best effort: the connection is closed either way.
-                drop(stream.write(&reply));
-            }
-            return;
         }
-        self.has_had_cluster_clients |= listener_kind == ListenerKind::Cluster;
-        self.clients_accepted += 1;
-        self.assign_to_next_shard(Handoff::Client(stream, address, listener_kind));
+        false
     }
 
     /// The number of client connections, including those that the shards have not counted yet.
     fn clients(&self) -> u64 {
         let counted = self.shared.iter().map(|shared| shared.accepted.get()).sum();
         self.connections() + self.clients_accepted.saturating_sub(counted)
+    }
+}
+
+fn refuse(mut stream: &TcpStream, reason: Reason, detail: &str) {
+    let reply = encode_refusal(stream, reason, detail);
+    if !reply.is_empty() {
+        // Best effort: the connection is closed either way.
+        drop(stream.write(&reply));
+    }
+}
+
+/// Encodes the reply to a refused client. A client that has not sent the native preface gets RESP,
+/// which native clients also understand before the greeting. If the node is leaving, such a client
+/// gets no reply: on a closed connection it reconnects, to this node or the next, whereas an error
+/// reply would reach the user.
+fn encode_refusal(stream: &TcpStream, reason: Reason, detail: &str) -> Vec<u8> {
+    let mut first = [0];
+    if matches!(stream.peek(&mut first), Ok(1)) && first[0] == PREFACE[0] {
+        let mut reply = Vec::new();
+        kv::write_refusal(&Refusal { reason, detail }, &mut reply);
+        return reply;
+    }
+    if reason == Reason::Leaving {
+        return Vec::new();
+    }
+    format!("-ERR {detail}\r\n").into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream as StdTcpStream};
+
+    use piccolo_schema::kv::Item;
+
+    use super::*;
+
+    /// The reply to a client that has sent `first`.
+    fn reply_to(first: &[u8], reason: Reason) -> Vec<u8> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = StdTcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.write_all(first).unwrap();
+        let (stream, _) = listener.accept().unwrap();
+        if !first.is_empty() {
+            // Wait until the bytes have arrived.
+            stream.peek(&mut [0]).unwrap();
+        }
+        stream.set_nonblocking(true).unwrap();
+        encode_refusal(&TcpStream::from_std(stream), reason, "why")
+    }
+
+    #[test]
+    fn a_client_that_sent_the_preface_gets_a_native_refusal() {
+        let reply = reply_to(&PREFACE, Reason::Leaving);
+        let mut reasons = Vec::new();
+        kv::read(&reply, |item| match item {
+            Item::Refuse(refusal) => reasons.push(refusal.reason),
+            other => panic!("{other:?}"),
+        })
+        .unwrap();
+        assert_eq!(reasons, [Reason::Leaving]);
+    }
+
+    #[test]
+    fn other_clients_get_a_resp_error_or_a_closed_connection() {
+        for first in [&b""[..], b"*1\r\n"] {
+            assert_eq!(reply_to(first, Reason::Busy), b"-ERR why\r\n");
+            assert_eq!(reply_to(first, Reason::Leaving), b"");
+        }
     }
 }

@@ -1,0 +1,55 @@
+//! The UDP socket for gossip and lease heartbeats.
+
+use std::io;
+use std::net::SocketAddr;
+
+use mio::net::UdpSocket;
+use mio::{Interest, Registry, Token};
+use piccolo_schema::limits::DATAGRAM_BYTES_MAX;
+
+/// Maximum datagrams received in one pass.
+const DATAGRAMS_MAX: usize = 1024;
+
+/// The socket with its readiness, which must be tracked because events are edge-triggered.
+#[derive(Debug)]
+pub(super) struct GossipSocket {
+    socket: UdpSocket,
+    /// Datagrams may be waiting, for which no further event will come.
+    pub(super) is_readable: bool,
+}
+
+impl GossipSocket {
+    pub(super) fn new(
+        mut socket: UdpSocket,
+        registry: &Registry,
+        token: Token,
+    ) -> io::Result<Self> {
+        registry.register(&mut socket, token, Interest::READABLE)?;
+        Ok(Self { socket, is_readable: false })
+    }
+
+    /// Passes the waiting datagrams to `handle`, each with its sender.
+    pub(super) fn receive(&mut self, mut handle: impl FnMut(SocketAddr, &[u8])) {
+        if !self.is_readable {
+            return;
+        }
+        let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
+        for _ in 0..DATAGRAMS_MAX {
+            match self.socket.recv_from(&mut buffer) {
+                Ok((bytes, from)) => handle(from, &buffer[..bytes]),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.is_readable = false;
+                    return;
+                }
+                // The OS reports here that an earlier datagram was undeliverable.
+                Err(error) => tracing::debug!("cannot receive a datagram: {error}"),
+            }
+        }
+    }
+
+    pub(super) fn send(&self, datagram: &[u8], to: SocketAddr) {
+        if let Err(error) = self.socket.send_to(datagram, to) {
+            tracing::debug!("cannot send a datagram to {to}: {error}");
+        }
+    }
+}

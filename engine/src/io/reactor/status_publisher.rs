@@ -1,0 +1,80 @@
+//! Publishes the node's state once per tick: a health report for its peers, and the status for the
+//! admin port.
+
+use std::sync::Arc;
+
+use piccolo_admin_api::status::{DiskState, DiskStatus, ReactorCounts};
+use piccolo_core::node::{Node, Persistence, Progress};
+use piccolo_core::shard::SharedCounters;
+use piccolo_core::stats::load::LoadMeter;
+use piccolo_schema::time::Moment;
+
+use super::acceptor::Refusals;
+use crate::admin::{Status, View};
+use crate::io::status::{self, RouteTable};
+use crate::io::wal_thread::WalThread;
+
+/// The state from which the status and the report are built, besides the node's own.
+#[derive(Debug)]
+pub(super) struct StatusPublisher {
+    pub(super) view: Arc<View>,
+    pub(super) routes: RouteTable,
+    shared: Arc<[SharedCounters]>,
+    progress: Progress,
+    load: LoadMeter,
+}
+
+impl StatusPublisher {
+    pub(super) fn new(view: Arc<View>, shared: Arc<[SharedCounters]>) -> Self {
+        let (routes, progress, load) = Default::default();
+        Self { view, routes, shared, progress, load }
+    }
+
+    /// Gives `node` the health report that it sends to its peers.
+    pub(super) fn report(&mut self, now: Moment, node: &mut Node, is_replaying_wal: bool) {
+        let elsewhere = node.are_others_migrating();
+        let mut report = status::report(&self.shared, elsewhere, &mut self.progress, now);
+        report.load = Some(self.load.measure(now, &self.shared));
+        report.loading = is_replaying_wal;
+        node.report(report);
+    }
+
+    /// Replaces the status that the admin port serves.
+    pub(super) fn publish(
+        &self,
+        now: Moment,
+        node: &Node,
+        refusals: Refusals,
+        key_fingerprints: &[String],
+        wal: Option<&WalThread>,
+    ) {
+        let counts = ReactorCounts {
+            gossip: node.gossip_stats(),
+            supporters: node.lease_grant_count(now),
+            clients_refused_full: refusals.full,
+            clients_refused_leaving: refusals.leaving,
+        };
+        let uptime = now.since(Moment(0)).as_secs();
+        let mut status = status::status(node, &self.routes, &self.shared, uptime, &counts);
+        status.cluster_keys = key_fingerprints.to_vec();
+        if let Some(wal) = wal.filter(|wal| wal.keeps == Persistence::Keys) {
+            self.add_disk_status(&mut status, wal);
+        }
+        self.view.publish(status);
+    }
+
+    /// Adds the state of the data directory, and the progress of WAL replay.
+    fn add_disk_status(&self, status: &mut Status, wal: &WalThread) {
+        let gauges = &self.shared[0].wal_writer;
+        if !wal.is_replayed() {
+            status.not_ready_because =
+                Some(format!("replaying its WAL: {:.0} %", 100.0 * gauges.read_ratio()));
+        }
+        status.disk = Some(DiskStatus {
+            directory: wal.path.display().to_string(),
+            state: DiskState::of(SharedCounters::disk_fault(&self.shared)),
+            log_bytes: gauges.bytes.get(),
+            free_bytes: gauges.free_bytes.get(),
+        });
+    }
+}

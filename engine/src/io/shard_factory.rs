@@ -1,0 +1,126 @@
+//! Builds a node's shards from its configuration, and starts their threads and the WAL thread.
+
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+
+use piccolo_core::node::Persistence;
+use piccolo_core::shard::{
+    Control, ListenerSettings, ScriptTime, Shard, ShardConfig, SharedCounters,
+};
+use piccolo_gossip::Keys;
+use piccolo_resp::parse::Limits;
+use piccolo_schema::ids::NodeId;
+use rustix::thread::gettid;
+
+use super::clock::{self, Clock};
+use super::data_directory::DataDirectory;
+use super::doorbell::Doorbell;
+use super::error::ServeError;
+use super::handoff::{self, ReactorQueues};
+use super::pin::{self, AutoPinning};
+use super::shards::{OwnShard, Shards};
+use super::wal_thread::WalThread;
+use super::worker::Worker;
+use crate::admin::Requests;
+use crate::config::Config;
+
+/// The inputs from which all shards of a node are built.
+#[derive(Clone, Copy)]
+pub(super) struct ShardFactory<'a> {
+    pub(super) config: &'a Config,
+    pub(super) me: NodeId,
+    pub(super) keys: Option<&'a Keys>,
+    pub(super) shared: &'a Arc<[SharedCounters]>,
+    pub(super) clock: Clock,
+}
+
+/// The threads that [`ShardFactory::start`] has started, and the reactor's means to control them.
+pub(super) struct Threads {
+    pub(super) shards: Vec<JoinHandle<()>>,
+    pub(super) queues: ReactorQueues,
+    pub(super) pinning: AutoPinning,
+    pub(super) wal: Option<WalThread>,
+}
+
+impl ShardFactory<'_> {
+    fn build_shard(self, index: u16, directory: Option<&DataDirectory>) -> Shard {
+        let Self { config, me, keys, shared, clock } = self;
+        let mut shard = Shard::new(
+            ShardConfig {
+                index,
+                me,
+                password: config.requirepass.clone().map(String::into_bytes),
+                limits: Limits { bulk_bytes_max: config.value_bytes_max, ..Limits::default() },
+                memory_max: config.max_memory as usize,
+                policy: config.evict,
+                acks: config.acks,
+                shared: shared.clone(),
+            },
+            clock.now(),
+        );
+        shard.set_listener_settings(ListenerSettings {
+            clients_max: config.clients_max,
+            open: config.is_open(),
+        });
+        shard.set_leader_wait(config.leader_wait);
+        shard.set_migration_budget(config.moves);
+        shard.set_wall_clock(clock::wall_time);
+        shard.set_script_time(ScriptTime {
+            max: config.script_time_max,
+            clock: Some(clock::thread_cpu_time),
+        });
+        if let Some(keys) = keys {
+            shard.control(Control::Keys(keys.clone()));
+        }
+        if let Some(DataDirectory { settings, opening, keeps: Persistence::Keys }) = directory {
+            shard.enable_wal(
+                settings,
+                opening.roster().cluster,
+                opening.segment_bytes as usize / shared.len(),
+            );
+        }
+        shard
+    }
+
+    /// Starts one thread per shard and the WAL thread, connected to the reactor and to each other.
+    pub(super) fn start(
+        self,
+        directory: Option<DataDirectory>,
+        reactor: &Arc<Doorbell>,
+        requests: &Arc<Requests>,
+    ) -> Result<Threads, ServeError> {
+        let Self { config, me, shared, clock, .. } = self;
+        let shards = config.shards.get();
+        let polls: Vec<mio::Poll> = (0..shards)
+            .map(|_| mio::Poll::new())
+            .collect::<Result<_, _>>()
+            .map_err(ServeError::System)?;
+        let bells = polls
+            .iter()
+            .map(|poll| Doorbell::new(poll.registry()))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(ServeError::System)?;
+        let cores = pin::listed_cores(&config.pin)?;
+        let all =
+            Shards::leak((0..shards).map(|index| self.build_shard(index, directory.as_ref())));
+        let wal = directory
+            .map(|directory| WalThread::start(directory, me, &bells, shared.clone(), clock));
+        let wal = wal.transpose().map_err(ServeError::System)?;
+        let (queues, shard_queues) =
+            handoff::create_queues(&bells, reactor, requests, wal.as_ref());
+        let (mut threads, (tid_sender, tid_receiver)) = (Vec::new(), mpsc::channel());
+        for (index, (poll, own_queues)) in (0..shards).zip(polls.into_iter().zip(shard_queues)) {
+            let (core, tid_sender) = (cores.get(usize::from(index)).copied(), tid_sender.clone());
+            let thread = std::thread::Builder::new().name(format!("shard-{index}"));
+            let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
+                pin::pin(core);
+                tid_sender.send(gettid()).unwrap_or_default();
+                Worker::new(OwnShard::new(all, index), poll, own_queues, clock).run();
+            });
+            threads.push(spawned.map_err(ServeError::System)?);
+        }
+        let pinning =
+            AutoPinning::new(&config.pin, tid_receiver.iter().take(shards.into()).collect());
+        Ok(Threads { shards: threads, queues, pinning, wal })
+    }
+}

@@ -1,0 +1,241 @@
+//! The connections of one shard's thread: polls them, and moves bytes between their sockets and the
+//! shard with a fair budget per turn.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use mio::{Events, Interest, Poll, Token};
+use piccolo_core::shard::{ConnectionId, Shard};
+
+use super::socket::{ReadResult, Socket};
+use crate::io::clock::Clock;
+use crate::io::doorbell::BELL;
+
+/// Maximum bytes read from one connection per turn.
+const READ_BYTES_MAX: usize = 64 << 10;
+
+/// Read budget of all connections per turn: eight full reads may each need a new huge page, which
+/// takes some 0.5 ms.
+const TURN_READ_BYTES_MAX: usize = 512 << 10;
+
+/// Maximum bytes sent to one client per turn. It limits long values: writing 64 MiB takes some 20
+/// ms.
+const WRITE_BYTES_MAX: usize = 256 << 10;
+
+/// Write budget of all clients per turn, some 0.2 ms. [`WRITE_BYTES_MIN`] may exceed it.
+const TURN_WRITE_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes that each client is sent even after the budget is used up: enough for typical replies.
+const WRITE_BYTES_MIN: usize = 16 << 10;
+
+/// The sockets of a shard, and which of them have work.
+#[derive(Debug)]
+pub(super) struct Connections {
+    poll: Poll,
+    clock: Clock,
+    /// Indexed by the index of the connection id.
+    sockets: Vec<Option<Socket>>,
+    /// Connections that may have more to read.
+    unread: Vec<ConnectionId>,
+    /// Connections to write to at the end of the turn: they used up their write budget, or became
+    /// writable again.
+    unwritten: Vec<ConnectionId>,
+    buffer: Box<[u8]>,
+}
+
+impl Connections {
+    pub(super) fn new(poll: Poll, clock: Clock) -> Self {
+        let buffer = vec![0; READ_BYTES_MAX].into_boxed_slice();
+        Self { poll, clock, sockets: Vec::new(), unread: Vec::new(), unwritten: Vec::new(), buffer }
+    }
+
+    /// Whether a connection can be read or written without waiting for an event.
+    pub(super) fn has_work(&self, shard: &mut Shard) -> bool {
+        !self.unwritten.is_empty()
+            || self.unread.iter().any(|connection_id| shard.read_capacity(*connection_id) > 0)
+    }
+
+    /// Waits for events of the sockets, or for the thread's doorbell.
+    pub(super) fn poll(&mut self, events: &mut Events, timeout: Duration) {
+        if let Err(error) = self.poll.poll(events, Some(timeout))
+            && error.kind() != ErrorKind::Interrupted
+        {
+            panic!("the system's event queue failed: {error}");
+        }
+    }
+
+    pub(super) fn handle_events(&mut self, shard: &mut Shard, events: &Events) {
+        for event in events {
+            if event.token() == BELL {
+                continue;
+            }
+            let index = event.token().0;
+            let Some(Some(socket)) = self.sockets.get_mut(index) else { continue };
+            let connection_id = socket.id;
+            if socket.connecting {
+                match socket.connect_result() {
+                    None => continue,
+                    Some(false) => {
+                        self.drop_socket(shard, connection_id);
+                        continue;
+                    }
+                    Some(true) => {
+                        socket.connecting = false;
+                        shard.connected(connection_id);
+                    }
+                }
+            }
+            // Writability is reported again with every read event, so act only on a change.
+            if event.is_writable() && !std::mem::replace(&mut socket.writable, true) {
+                self.unwritten.push(connection_id);
+                socket.queued = true;
+            }
+            socket.read_closed |= event.is_read_closed();
+            if (event.is_readable() || event.is_read_closed() || event.is_error())
+                && !socket.readable
+            {
+                socket.readable = true;
+                self.unread.push(connection_id);
+            }
+        }
+    }
+
+    /// Registers a connection with this thread's poll; its token is the index of its id.
+    pub(super) fn register(&mut self, shard: &mut Shard, mut socket: Socket) {
+        let connection_id = socket.id;
+        let index = connection_id.index as usize;
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        let registered = self.poll.registry().register(socket.stream(), Token(index), interest);
+        if let Err(error) = registered {
+            tracing::warn!("cannot register a connection for polling: {error}");
+            return shard.closed(connection_id);
+        }
+        if self.sockets.len() <= index {
+            self.sockets.resize_with(index + 1, || None);
+        }
+        self.sockets[index] = Some(socket);
+    }
+
+    /// Reads once from every readable connection that is not under backpressure. If the budget runs
+    /// out, the next turn continues with the remaining connections.
+    pub(super) fn read_all(&mut self, shard: &mut Shard) {
+        let mut unread = std::mem::take(&mut self.unread);
+        let (mut budget, mut still_readable) = (TURN_READ_BYTES_MAX, 0);
+        unread.retain(|connection_id| {
+            if budget == 0 {
+                return true;
+            }
+            let more = self.read(shard, *connection_id, &mut budget);
+            still_readable += usize::from(more);
+            more
+        });
+        unread.rotate_left(still_readable);
+        self.unread = unread;
+    }
+
+    /// Returns whether there may be more to read. Subtracts the bytes read from the budget.
+    fn read(&mut self, shard: &mut Shard, connection_id: ConnectionId, budget: &mut usize) -> bool {
+        let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) else {
+            return false;
+        };
+        if socket.id != connection_id || socket.at_eof {
+            return false;
+        }
+        let wanted = shard.read_capacity(connection_id).min(READ_BYTES_MAX);
+        if wanted == 0 {
+            return true;
+        }
+        match socket.read(&mut self.buffer[..wanted]) {
+            ReadResult::Bytes(bytes) => {
+                let (more, is_link) = (socket.readable, socket.is_link);
+                *budget = budget.saturating_sub(bytes);
+                // Requests from peers are executed at once, so they need a time read after they
+                // arrived. Those of clients are executed later in the turn.
+                if is_link {
+                    shard.set_now(self.clock.now());
+                }
+                shard.received(connection_id, &self.buffer[..bytes]);
+                more
+            }
+            ReadResult::WouldBlock => false,
+            ReadResult::Eof => {
+                if shard.received_eof(connection_id) {
+                    self.drop_socket(shard, connection_id);
+                }
+                false
+            }
+            ReadResult::Failed => {
+                self.drop_socket(shard, connection_id);
+                false
+            }
+        }
+    }
+
+    /// Writes once to each connection that has output, starting with the queued connections.
+    pub(super) fn flush(&mut self, shard: &mut Shard) {
+        let mut budget = TURN_WRITE_BYTES_MAX;
+        let mut queue = std::mem::take(&mut self.unwritten).into_iter();
+        while budget > 0
+            && let Some(connection_id) = queue.next()
+        {
+            if let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) {
+                socket.queued &= socket.id != connection_id;
+            }
+            budget = budget.saturating_sub(self.write(shard, connection_id, WRITE_BYTES_MAX));
+        }
+        // Connections that were just served go behind those that were not.
+        let requeued = std::mem::replace(&mut self.unwritten, queue.collect());
+        self.unwritten.extend(requeued);
+        while let Some(connection_id) = shard.next_with_output() {
+            let bytes_max = WRITE_BYTES_MAX.min(budget.max(WRITE_BYTES_MIN));
+            budget = budget.saturating_sub(self.write(shard, connection_id, bytes_max));
+        }
+    }
+
+    /// Writes as much as the OS accepts, but no more than `bytes_max` to a client; the rest waits
+    /// for the next turn. Returns the number of bytes written.
+    fn write(&mut self, shard: &mut Shard, connection_id: ConnectionId, bytes_max: usize) -> usize {
+        let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) else {
+            return 0;
+        };
+        if socket.id != connection_id || socket.connecting || socket.queued {
+            return 0;
+        }
+        let bytes_max = if socket.is_link { usize::MAX } else { bytes_max };
+        let mut written = 0;
+        loop {
+            let output = shard.output(connection_id);
+            let chunk_len = output.len().min(bytes_max - written);
+            let taken = socket.write(&output[..chunk_len]);
+            let Some(bytes) = taken.filter(|bytes| !shard.sent(connection_id, *bytes)) else {
+                self.drop_socket(shard, connection_id);
+                return written;
+            };
+            written += bytes;
+            if bytes < chunk_len || shard.output(connection_id).is_empty() {
+                return written;
+            }
+            if written == bytes_max {
+                socket.queued = true;
+                self.unwritten.push(connection_id);
+                return written;
+            }
+        }
+    }
+
+    /// Closes a connection and notifies the shard.
+    fn drop_socket(&mut self, shard: &mut Shard, connection_id: ConnectionId) {
+        self.close(connection_id);
+        shard.closed(connection_id);
+    }
+
+    /// Closes a connection without notifying the shard.
+    pub(super) fn close(&mut self, connection_id: ConnectionId) {
+        let Some(entry) = self.sockets.get_mut(connection_id.index as usize) else { return };
+        if let Some(mut socket) = entry.take_if(|socket| socket.id == connection_id)
+            && let Err(error) = self.poll.registry().deregister(socket.stream())
+        {
+            tracing::debug!("cannot deregister a connection: {error}");
+        }
+    }
+}
