@@ -9,6 +9,7 @@
 //! * [`text`]: escaping of control characters.
 //! * [`manual`]: man pages and shell completions.
 //! * [`open_files`]: the open file limit.
+//! * [`proc_stat`]: the statistics of a process or thread.
 #![forbid(unsafe_code)]
 
 pub mod byte_count;
@@ -18,6 +19,7 @@ pub mod exit;
 pub mod logger;
 pub mod manual;
 pub mod open_files;
+pub mod proc_stat;
 pub mod text;
 pub mod value;
 pub mod variables;

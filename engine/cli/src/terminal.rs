@@ -2,6 +2,8 @@
 
 use std::io::{BufRead, IsTerminal, Write};
 
+use piccolo_program::proc_stat::StatField;
+
 use super::Output;
 use super::error::CliError;
 
@@ -36,9 +38,8 @@ pub(super) fn confirm(
 /// Whether the process with this `/proc/PID/stat` is in the foreground, or has no controlling
 /// terminal (source: `pgrp` and `tpgid` in proc_pid_stat(5)).
 pub fn may_read_terminal(stat: &str) -> bool {
-    let after_name = stat.rsplit(')').next().unwrap_or_default();
-    let fields: Vec<&str> = after_name.split_whitespace().collect();
-    matches!(fields[..], [_, _, group, _, _, foreground, ..] if [group, "-1"].contains(&foreground))
+    let foreground = StatField::ForegroundGroup.of::<i32>(stat);
+    foreground.is_some_and(|group| group == -1 || Some(group) == StatField::ProcessGroup.of(stat))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use core_affinity::CoreId;
+use piccolo_program::proc_stat::StatField;
 use piccolo_schema::time::Moment;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 
@@ -144,10 +145,7 @@ fn sched_times(thread: Pid) -> Option<SchedTimes> {
 
 /// The core on which a thread of this process ran last.
 fn core_of(thread: Pid) -> Option<usize> {
-    let text = read_task_file(thread, "stat")?;
-    // The name is field 2 and may contain any character; the core is field 39.
-    let (_, behind_name) = text.rsplit_once(')')?;
-    behind_name.split_whitespace().nth(36)?.parse().ok()
+    StatField::Core.of(&read_task_file(thread, "stat")?)
 }
 
 fn read_task_file(thread: Pid, file: &str) -> Option<String> {

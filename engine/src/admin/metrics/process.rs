@@ -5,6 +5,7 @@
 
 use std::fs;
 
+use piccolo_program::proc_stat::StatField;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use rustix::param::clock_ticks_per_second;
@@ -65,13 +66,12 @@ impl Sample {
 
     /// Parses the contents of the `/proc` files (source: proc(5)).
     fn parse(stat: &str, status: &str, limits: &str, system: &str, ticks: f64) -> Option<Self> {
-        // The name may contain any character; field 3 follows it.
-        let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_whitespace().collect();
-        let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
+        let field = |field: StatField| field.of::<u64>(stat);
         let boot = number_after(system, "btime")?;
         Some(Self {
-            cpu_seconds: (field(14)? + field(15)?) as f64 / ticks,
-            start_seconds: boot as f64 + field(22)? as f64 / ticks,
+            cpu_seconds: (field(StatField::UserTicks)? + field(StatField::SystemTicks)?) as f64
+                / ticks,
+            start_seconds: boot as f64 + field(StatField::StartTicks)? as f64 / ticks,
             threads: number_after(status, "Threads:")?,
             virtual_bytes: number_after(status, "VmSize:")? << 10,
             resident_bytes: number_after(status, "VmRSS:")? << 10,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use piccolo_core::shard::ProcessStats;
+use piccolo_program::proc_stat::StatField;
 use piccolo_schema::time::Moment;
 use rustix::param::{clock_ticks_per_second, page_size};
 
@@ -38,16 +39,13 @@ fn read() -> Option<ProcessStats> {
 
 /// Parses `/proc/self/stat`, which counts in ticks and pages (source: proc(5)).
 fn parse_stat(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<ProcessStats> {
-    let (id, rest) = stat.split_once(" (")?;
-    // The name may contain any character; field 3 follows it.
-    let fields: Vec<&str> = rest.rsplit_once(") ")?.1.split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
+    let field = |field: StatField| field.of::<u64>(stat);
     let micros = |ticks: u64| ticks * 1_000_000 / ticks_per_second.max(1);
     Some(ProcessStats {
-        id: id.parse().ok()?,
-        resident_bytes: field(24)? * page_bytes,
-        user_micros: micros(field(14)?),
-        system_micros: micros(field(15)?),
+        id: field(StatField::Id)?,
+        resident_bytes: field(StatField::ResidentPages)? * page_bytes,
+        user_micros: micros(field(StatField::UserTicks)?),
+        system_micros: micros(field(StatField::SystemTicks)?),
     })
 }
 
