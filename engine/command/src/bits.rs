@@ -4,31 +4,36 @@ mod field;
 mod fields;
 mod search;
 
+use piccolo_schema::features::COLLECTIONS;
+
 use super::bad_argument::{BadArgument, integer};
 use super::collections::arguments::match_keyword;
 use super::collections::call::{Call, Outcome, slot};
 use super::key_at;
-use super::row::commands;
-use super::spec::Command;
+use super::row::{Row, commands};
 use field::Field;
 use fields::{bitfield, string_of, write};
 use search::{bitcount, bitpos};
 
-pub(super) const ROWS: &[Command] = commands! {
+pub(super) const ROWS: &[Row] = commands! {
+    requires COLLECTIONS;
     "getbit" 3 [READONLY FAST] (1 1 1) Bitmap "2.2.0" slot!(getbit),
         "Get one bit of a string";
     "setbit" 4 [WRITE DENYOOM] (1 1 1) Bitmap "2.2.0" slot!(setbit),
-        "Set or clear one bit of a string";
+        "Set or clear one bit of a string",
+        note: "The offset must be below 2^29.";
     "bitcount" -2 [READONLY] (1 1 1) Bitmap "2.6.0" slot!(bitcount),
         "Count the bits that are set";
     "bitpos" -3 [READONLY] (1 1 1) Bitmap "2.8.7" slot!(bitpos),
         "Find the first set or clear bit";
     "bitfield" -2 [WRITE DENYOOM] (1 1 1) Bitmap "3.2.0" slot!(bitfield, true),
-        "Read and change integers of any width within a string";
+        "Read and change integers of any width within a string",
+        key_flags: &["RW access update variable_flags"];
     "bitfield_ro" -2 [READONLY FAST] (1 1 1) Bitmap "6.0.0" slot!(bitfield, false),
         "Read integers of any width within a string";
     "bitop" -4 [WRITE DENYOOM] (2 -1 1) Bitmap "2.6.0" slot!(bitop),
-        "Store the result of a bitwise operation on strings";
+        "Store the result of a bitwise operation on strings",
+        key_flags: &["OW update", "RO access"];
 };
 
 fn getbit(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -1,38 +1,46 @@
 //! The subcommand tables of container commands such as CLIENT and CONFIG. As in Redis 7, a
-//! subcommand is named `container|subcommand`. Subcommands with keys get the lowest numbers.
+//! subcommand is named `container|subcommand`.
 
-use super::row::{commands, next_number_after};
-use super::spec::Command;
+use super::databases::SCRIPT_FEATURES;
+use super::object;
+use super::row::{Row, commands, tip};
 use super::spec::Place::{Session, Slot, Texts};
 use super::spec::ScriptCommand::{Exists, Flush, Kill, Load};
 use super::spec::SessionCommand::{
     Client, Cluster, Command as CommandDetails, Config, Configure, Help, Latency, Slowlog,
 };
-use super::{object, streams};
 
 /// CLIENT
-pub(super) const CLIENT: &[Command] = commands! {
-    numbers from next_number_after(OBJECT);
+pub(super) const CLIENT: &[Row] = commands! {
     "client|getname" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "2.6.9" Session(Client),
         "Get the name of the connection";
     "client|getredir" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "6.0.0" Session(Client),
-        "Get the id of the client that receives invalidation messages";
-    "client|help" 2 [LOADING STALE] (0 0 0) Connection "5.0.0" Session(Help),
+        "Get the id of the client that receives invalidation messages",
+        note: "Always -1.";
+    "client|help" 2 [LOADING STALE UNLISTED] (0 0 0) Connection "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "client|id" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "5.0.0" Session(Client),
         "Return the id of the connection";
     "client|info" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "6.2.0" Session(Client),
-        "Return information about the connection";
+        "Return information about the connection",
+        tips: &[tip::NONDETERMINISTIC];
     "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "2.4.0" Session(Client),
-        "Close connections to this node";
+        "Close connections to this node",
+        note: "Filters: `ID`, `ADDR`, `LADDR`, `USER`, `TYPE` and `SKIPME`. All clients have the \
+            type `normal`.";
     "client|list" -2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "2.4.0" Session(Client),
-        "List the connections of this node";
+        "List the connections of this node",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "Filters: `ID` or `TYPE`. All clients have the type `normal`.";
     "client|no-evict" 3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "7.0.0" Session(Client),
-        "Exempt the connection from client eviction";
+        "Exempt the connection from client eviction",
+        note: "Accepted and ignored.";
     "client|no-touch" 3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "7.2.0" Session(Client),
-        "Stop counting this connection's key accesses";
+        "Stop counting this connection's key accesses",
+        note: "Accepted and ignored.";
     "client|pause" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "3.0.0" Session(Client),
-        "Suspend commands from this node's clients";
+        "Suspend commands from this node's clients",
+        note: "At most an hour. Does not pause other nodes' clients, expiry or rebalancing.";
     "client|reply" 3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "3.2.0" Session(Client),
         "Turn replies to commands on or off";
     "client|setinfo" 4 [NOSCRIPT LOADING STALE] (0 0 0) Connection "7.2.0" Session(Client),
@@ -40,22 +48,24 @@ pub(super) const CLIENT: &[Command] = commands! {
     "client|setname" 3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "2.6.9" Session(Client),
         "Name the connection";
     "client|tracking" -3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "6.0.0" Session(Client),
-        "Turn client-side caching on or off";
+        "Turn client-side caching on or off",
+        note: "`OFF` is accepted, anything else refused.";
     "client|unblock" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "5.0.0" Session(Client),
-        "Unblock a client that waits in a blocking command";
+        "Unblock a client that waits in a blocking command",
+        note: "Always 0: no command blocks.";
     "client|unpause" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "6.2.0" Session(Client),
         "Resume clients suspended by CLIENT PAUSE";
 };
 
 /// CLUSTER
-pub(super) const CLUSTER: &[Command] = commands! {
-    numbers from next_number_after(CLIENT);
+pub(super) const CLUSTER: &[Row] = commands! {
     "cluster|addslots" -3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
     "cluster|addslotsrange" -4 [ADMIN STALE] (0 0 0) Cluster "7.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
     "cluster|count-failure-reports" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Return 0: failure reports are not kept";
+        "Return 0: failure reports are not kept",
+        tips: &[tip::NONDETERMINISTIC];
     "cluster|countkeysinslot" 3 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the number of keys in a slot";
     "cluster|delslots" -3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
@@ -69,11 +79,16 @@ pub(super) const CLUSTER: &[Command] = commands! {
     "cluster|forget" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: use piccolo leave or piccolo remove";
     "cluster|getkeysinslot" 4 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Return keys in a slot";
-    "cluster|help" 2 [LOADING STALE] (0 0 0) Cluster "5.0.0" Session(Cluster),
+        "Return keys in a slot",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "Reads incrementally, and returns one reply.";
+    "cluster|help" 2 [LOADING STALE UNLISTED] (0 0 0) Cluster "5.0.0" Session(Cluster),
         "Show helpful text about the subcommands";
     "cluster|info" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Return information about the cluster";
+        "Return information about the cluster",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "The state is `fail` until any slot has a leader, then `ok`. Commands on a \
+            leaderless slot wait in the node.";
     "cluster|keyslot" 3 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the slot of a key";
     "cluster|meet" -4 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
@@ -81,11 +96,14 @@ pub(super) const CLUSTER: &[Command] = commands! {
     "cluster|myid" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the id of this node";
     "cluster|myshardid" 2 [STALE] (0 0 0) Cluster "7.2.0" Session(Cluster),
-        "Return the id of this node";
+        "Return the id of this node",
+        note: "The same as `MYID`: each node appears as one Redis Cluster shard.";
     "cluster|nodes" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Return the nodes, their state and their slots";
+        "Return the nodes, their state and their slots",
+        tips: &[tip::NONDETERMINISTIC];
     "cluster|replicas" 3 [ADMIN STALE] (0 0 0) Cluster "5.0.0" Session(Cluster),
-        "Return an empty list: replication is per slot, not per node";
+        "Return an empty list: replication is per slot, not per node",
+        tips: &[tip::NONDETERMINISTIC];
     "cluster|replicate" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: replication is per slot, not per node";
     "cluster|reset" -2 [ADMIN NOSCRIPT STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
@@ -93,110 +111,155 @@ pub(super) const CLUSTER: &[Command] = commands! {
     "cluster|setslot" -4 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
     "cluster|shards" 2 [STALE] (0 0 0) Cluster "7.0.0" Session(Cluster),
-        "Return ranges of slots and the nodes that hold them";
+        "Return ranges of slots and the nodes that hold them",
+        tips: &[tip::NONDETERMINISTIC];
     "cluster|slaves" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Return an empty list: replication is per slot, not per node";
+        "Return an empty list: replication is per slot, not per node",
+        tips: &[tip::NONDETERMINISTIC];
     "cluster|slots" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Return ranges of slots and the nodes that lead them";
+        "Return ranges of slots and the nodes that lead them",
+        tips: &[tip::NONDETERMINISTIC];
 };
 
 /// COMMAND
-pub(super) const COMMAND: &[Command] = commands! {
-    numbers from next_number_after(CLUSTER);
+pub(super) const COMMAND: &[Row] = commands! {
     "command|count" 2 [LOADING STALE] (0 0 0) Server "2.8.13" Session(CommandDetails),
-        "Return the number of commands";
+        "Return the number of commands",
+        categories: "@connection @slow";
     "command|docs" -2 [LOADING STALE] (0 0 0) Server "7.0.0" Session(CommandDetails),
-        "Return documentation of commands";
+        "Return documentation of commands",
+        tips: &[tip::UNORDERED], categories: "@connection @slow",
+        note: "Summary, since, group and subcommands.";
     "command|getkeys" -3 [LOADING STALE] (0 0 0) Server "2.8.13" Session(CommandDetails),
-        "Extract the keys from a command";
-    "command|help" 2 [LOADING STALE] (0 0 0) Server "5.0.0" Session(Help),
-        "Show helpful text about the subcommands";
+        "Extract the keys from a command",
+        categories: "@connection @slow";
+    "command|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
+        "Show helpful text about the subcommands",
+        categories: "@connection @slow";
     "command|info" -2 [LOADING STALE] (0 0 0) Server "2.8.13" Session(CommandDetails),
-        "Return details of commands";
+        "Return details of commands",
+        tips: &[tip::UNORDERED], categories: "@connection @slow";
     "command|list" -2 [LOADING STALE] (0 0 0) Server "7.0.0" Session(CommandDetails),
-        "Return the names of commands";
+        "Return the names of commands",
+        tips: &[tip::UNORDERED], categories: "@connection @slow";
 };
 
 /// CONFIG
-pub(super) const CONFIG: &[Command] = commands! {
-    numbers from next_number_after(COMMAND);
+pub(super) const CONFIG: &[Row] = commands! {
     "config|get" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Config),
-        "Return settings of this node";
-    "config|help" 2 [LOADING STALE] (0 0 0) Server "5.0.0" Session(Help),
+        "Return settings of this node",
+        note: "Only settings that Redis also has; see [configuration](configuration.md) for the \
+            others.";
+    "config|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "config|resetstat" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Configure),
-        "Reset the statistics of INFO";
+        "Reset the statistics of INFO",
+        note: "Does not reset the Prometheus metrics.";
     "config|rewrite" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.8.0" Session(Configure),
-        "Write the settings to the configuration file";
+        "Write the settings to the configuration file",
+        note: "Refused: edit the file instead.";
     "config|set" -4 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Configure),
-        "Change settings of this node until it restarts";
+        "Change settings of this node until it restarts",
+        tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
+        secrets: &[("requirepass", 1), ("masterauth", 1)],
+        note: "`maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other machines can \
+            reach the node), `slowlog-log-slower-than` (-1 or more), `slowlog-max-len` (up to \
+            16384). `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };
 
 /// LATENCY
-pub(super) const LATENCY: &[Command] = commands! {
-    numbers from next_number_after(CONFIG);
+pub(super) const LATENCY: &[Row] = commands! {
     "latency|doctor" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.8.13" Session(Latency),
-        "Return a report about latency events";
-    "latency|help" 2 [LOADING STALE] (0 0 0) Server "2.8.13" Session(Help),
+        "Return a report about latency events",
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_NODES, tip::SPECIAL_RESPONSE],
+        note: "Reports that nothing is recorded.";
+    "latency|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "2.8.13" Session(Help),
         "Show helpful text about the subcommands";
     "latency|histogram" -2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "7.0.0" Session(Latency),
-        "Return histograms of latency per command";
+        "Return histograms of latency per command",
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_NODES, tip::SPECIAL_RESPONSE],
+        note: "Empty: nothing is recorded.";
     "latency|history" 3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.8.13" Session(Latency),
-        "Return the samples of a latency event";
+        "Return the samples of a latency event",
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_NODES, tip::SPECIAL_RESPONSE],
+        note: "Empty: nothing is recorded.";
     "latency|latest" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.8.13" Session(Latency),
-        "Return the latest sample of each latency event";
+        "Return the latest sample of each latency event",
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_NODES, tip::SPECIAL_RESPONSE],
+        note: "Empty: nothing is recorded.";
     "latency|reset" -2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.8.13" Session(Latency),
-        "Reset the samples of latency events";
+        "Reset the samples of latency events",
+        tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
+        note: "Always 0: nothing is recorded.";
 };
 
 /// MEMORY
-pub(super) const MEMORY: &[Command] = commands! {
-    numbers from next_number_after(streams::XINFO);
-    "memory|help" 2 [LOADING STALE] (0 0 0) Server "4.0.0" Session(Help),
+pub(super) const MEMORY: &[Row] = commands! {
+    "memory|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "4.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "memory|usage" -3 [READONLY] (2 2 1) Server "4.0.0" Slot(object::memory_usage),
-        "Return the memory usage of a key and its value";
+        "Return the memory usage of a key and its value",
+        key_flags: &["RO"],
+        note: "The entry's size in bytes, as counted in `used_memory`.";
 };
 
 /// OBJECT
-pub(super) const OBJECT: &[Command] = commands! {
-    numbers from next_number_after(MEMORY);
+pub(super) const OBJECT: &[Row] = commands! {
     "object|encoding" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::encoding),
-        "Return how Redis would store the value of a key";
+        "Return how Redis would store the value of a key",
+        key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        note: "For a string, the encoding that `SET` would choose, even after `APPEND`. For a \
+            collection, depends on whether it is [small](collections.md#differences-from-redis).";
     "object|freq" 3 [READONLY] (2 2 1) Generic "4.0.0" Slot(object::freq),
-        "Return the access frequency of a key";
-    "object|help" 2 [LOADING STALE] (0 0 0) Generic "6.2.0" Session(Help),
+        "Return the access frequency of a key",
+        key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        note: "0 to 3: accesses since eviction last visited the key. Requires an `lfu` policy.";
+    "object|help" 2 [LOADING STALE UNLISTED] (0 0 0) Generic "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
     "object|idletime" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::idletime),
-        "Return the time since a key was last used";
+        "Return the time since a key was last used",
+        key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        note: "Refused: access times are not tracked. The error text differs from Redis.";
     "object|refcount" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::refcount),
-        "Return the number of references to the value of a key";
+        "Return the number of references to the value of a key",
+        key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        note: "Always 1; Redis shares small integers.";
 };
 
 /// SLOWLOG
-pub(super) const SLOWLOG: &[Command] = commands! {
-    numbers from next_number_after(LATENCY);
+pub(super) const SLOWLOG: &[Row] = commands! {
     "slowlog|get" -2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
-        "Return the latest entries of this node's slow log";
-    "slowlog|help" 2 [LOADING STALE] (0 0 0) Server "6.2.0" Session(Help),
+        "Return the latest entries of this node's slow log",
+        tips: &[tip::ALL_NODES, tip::NONDETERMINISTIC],
+        note: "An entry covers one event-loop turn of a shard and shows its last command: its \
+            first 8 words, cut to 128 bytes, without passwords.";
+    "slowlog|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
     "slowlog|len" 2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
-        "Return the number of entries in this node's slow log";
+        "Return the number of entries in this node's slow log",
+        tips: &[tip::ALL_NODES, tip::AGG_SUM, tip::NONDETERMINISTIC],
+        note: "The sum over this node's shards, each of which has its own slow log.";
     "slowlog|reset" 2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
-        "Clear this node's slow log";
+        "Clear this node's slow log",
+        tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
 };
 
 /// SCRIPT
-pub(super) const SCRIPT: &[Command] = commands! {
-    numbers from next_number_after(SLOWLOG);
+pub(super) const SCRIPT: &[Row] = commands! {
     "script|exists" -3 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Exists),
-        "Determine which scripts are in the script cache";
+        "Determine which scripts are in the script cache",
+        requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::AGG_LOGICAL_AND];
     "script|flush" -2 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Flush),
-        "Clear the script cache on every node";
-    "script|help" 2 [LOADING STALE] (0 0 0) Scripting "5.0.0" Session(Help),
+        "Clear the script cache on every node",
+        requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
+    "script|help" 2 [LOADING STALE UNLISTED] (0 0 0) Scripting "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "script|kill" 2 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Kill),
-        "Abort the scripts running on this node and roll back their writes";
+        "Abort the scripts running on this node and roll back their writes",
+        requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::ONE_SUCCEEDED],
+        note: "Works only if it arrives on a shard that is not running a script.";
     "script|load" 3 [NOSCRIPT STALE] (0 0 0) Scripting "2.6.0" Texts(Load),
-        "Load a script into the script cache on every node";
+        "Load a script into the script cache on every node",
+        requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
+        note: "Inside MULTI, or if memory or disk is full, loads it only on this node.";
 };

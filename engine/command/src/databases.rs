@@ -2,10 +2,16 @@
 
 use piccolo_resp::{Args, number};
 use piccolo_schema::database::Database;
+use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
 
 use super::spec::{Command, Place};
 
-pub const OLD_MEMBER: &str = "ERR a member of the cluster runs a version without scripts or \
+/// The features of scripts and of databases other than 0. Every member needs them, not only the
+/// slot's leader: an older member would treat every database as database 0.
+pub const SCRIPT_FEATURES: u64 = DATABASES | SCRIPT_TEXTS;
+
+/// The error while a member lacks [`SCRIPT_FEATURES`].
+pub const UPGRADE_NEEDED: &str = "ERR a member of the cluster runs a version without scripts or \
      databases other than 0. Nothing was changed; upgrade every node first.";
 
 pub const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
@@ -25,11 +31,11 @@ pub(super) fn parse_in_same_slot(other: Database, text: &[u8]) -> Result<Databas
     Some(parse(text)?).filter(|database| database.slot() == other.slot()).ok_or(OTHER_SLOT_DATABASE)
 }
 
-/// Whether a command uses scripts or names a database other than 0. Old versions support neither.
+/// Whether a command requires [`SCRIPT_FEATURES`], or names a database other than 0.
 pub fn needs_databases_feature(command: &Command, args: &Args<'_>) -> bool {
     let is_number = |word: &[u8]| matches!(word, [b'1'..=b'9', ..]);
     match command.place {
-        Place::Script(_) | Place::Texts(_) => true,
+        _ if command.requires() & SCRIPT_FEATURES != 0 => true,
         Place::Across(_) => args.iter().skip(1 + command.keys.last as usize).any(is_number),
         _ => false,
     }

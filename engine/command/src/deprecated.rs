@@ -1,7 +1,9 @@
-//! Aliases for the methods of releases 0.1.0 and 0.2.0 that have been renamed.
+//! Aliases for the methods of releases 0.1.0 and 0.2.0 that have been renamed or replaced.
 
-use crate::Command;
+use piccolo_schema::features::COLLECTIONS;
+
 use crate::key_spec::KeySpec;
+use crate::{Command, find_full, find_internal};
 
 impl KeySpec {
     #[deprecated = "renamed to `is_single_key`"]
@@ -22,5 +24,12 @@ impl Command {
     #[doc(hidden)]
     pub fn stands_alone(&self) -> bool {
         self.is_refused_in_multi()
+    }
+
+    #[deprecated = "use `requires`"]
+    #[doc(hidden)]
+    pub fn is_on_collections(&self) -> bool {
+        let known = find_full(self.name.as_bytes()).or(find_internal(self.name.as_bytes()));
+        known.is_some_and(|command| command.requires() & COLLECTIONS != 0)
     }
 }

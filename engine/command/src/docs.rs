@@ -2,11 +2,11 @@
 
 use piccolo_resp::{Args, Reply};
 
-use super::key_flags::key_flags;
 use super::key_spec::{KeySpec, Movable};
 use super::registry::{all, find, find_full};
+use super::row::tip;
 use super::script::declared_keys;
-use super::spec::{Command, Flags, Group, Merge, Place, SessionCommand, Sweep};
+use super::spec::{Command, Flags, Group, Merge, Place};
 use super::{bad_argument::BadArgument, glob};
 
 /// Replies to COMMAND or its subcommand COUNT, LIST, INFO, DOCS or GETKEYS. `args` must have passed
@@ -55,7 +55,7 @@ fn write_details(command: &Command, reply: &mut Reply<'_>) {
     reply.integer(i64::from(keys.first));
     reply.integer(i64::from(keys.last));
     reply.integer(i64::from(keys.step));
-    write_statuses(categories(command), reply);
+    write_statuses(categories(command).into_iter(), reply);
     let tips = tips(command);
     reply.set(tips.len());
     for tip in tips {
@@ -83,7 +83,11 @@ type KeySearch = (&'static str, Vec<(&'static str, i64)>);
 /// Writes the key specifications of Redis 7: for each run of keys, how to find its start
 /// (`begin_search`) and its end (`find_keys`).
 fn write_key_specs(command: &Command, reply: &mut Reply<'_>) {
-    let flags = key_flags(command);
+    let flags: &[&str] = match command.row().key_flags {
+        [] if command.is_write() => &["RW access update"],
+        [] => &["RO access"],
+        stated => stated,
+    };
     let runs = key_searches(command, flags.len());
     reply.set(runs.len());
     for (run, flags) in runs.into_iter().zip(flags.iter().cycle()) {
@@ -140,25 +144,22 @@ fn key_searches(command: &Command, count: usize) -> Vec<[KeySearch; 2]> {
         Movable::Store => unknown(),
     });
     runs.extend(movable);
-    if command.is_sort() {
-        // The keys that SORT's BY and GET patterns refer to.
+    if (1..count).contains(&runs.len()) {
+        // Keys that are not arguments, such as those of SORT's BY and GET patterns.
         runs.resize_with(count, unknown);
     }
     runs
 }
 
 /// The command's ACL categories in Redis.
-fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
-    use SessionCommand as S;
-    let flagged = |flag, name| command.flags.contains(flag).then_some(name);
+fn categories(command: &Command) -> Vec<&'static str> {
+    if !command.row().categories.is_empty() {
+        return command.row().categories.split(' ').collect();
+    }
+    let flagged = |flags, name| command.flags.intersects(flags).then_some(name);
     let group = match command.group {
-        _ if command.name.starts_with("command") => Some("@connection"),
         // A container has no category; its subcommands do.
         _ if matches!(command.place, Place::Container(_)) => None,
-        _ if command.is_sort() => None,
-        Group::Generic if matches!(command.place, Place::Session(S::Wait | S::WaitAof)) => {
-            Some("@connection")
-        }
         Group::Generic => Some("@keyspace"),
         Group::String => Some("@string"),
         Group::Bitmap => Some("@bitmap"),
@@ -170,108 +171,25 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         Group::Connection => Some("@connection"),
         Group::Transactions => Some("@transaction"),
         Group::Scripting => Some("@scripting"),
-        Group::Server if matches!(command.place, Place::Sweep(_) | Place::Session(S::SwapDb)) => {
-            Some("@keyspace")
-        }
-        Group::Cluster if !command.name.starts_with("cluster") => Some("@connection"),
         Group::Server | Group::Cluster | Group::Internal => None,
     };
-    let speed = if command.flags.contains(Flags::FAST) { "@fast" } else { "@slow" };
-    [
+    let categories = [
         group,
         flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
         flagged(Flags::WRITE, "@write"),
-        Some(speed),
-        // In Redis, LASTSAVE is in `@admin` although it lacks the flag.
-        flagged(Flags::ADMIN, "@admin").or((command.name == "lastsave").then_some("@admin")),
-        flagged(Flags::DANGEROUS, "@dangerous").or(flagged(Flags::ADMIN, "@dangerous")),
-    ]
-    .into_iter()
-    .flatten()
-    .chain(["@set", "@sortedset", "@list"].into_iter().filter(|_| command.is_sort()))
+        flagged(Flags::FAST, "@fast").or(Some("@slow")),
+        flagged(Flags::ADMIN, "@admin"),
+        flagged(Flags::ADMIN | Flags::DANGEROUS, "@dangerous"),
+    ];
+    categories.into_iter().flatten().collect()
 }
 
-/// Redis' command tips: how a cluster client may split the command and merge the replies, and
-/// whether the output is nondeterministic.
 fn tips(command: &Command) -> &'static [&'static str] {
-    match command.place {
-        Place::Split(_, Merge::Sum) => &["request_policy:multi_shard", "response_policy:agg_sum"],
-        Place::Split(_, Merge::Ok) => {
-            &["request_policy:multi_shard", "response_policy:all_succeeded"]
-        }
-        Place::Split(_, Merge::Values) => &["request_policy:multi_shard"],
-        Place::Sweep(Sweep::DbSize) => &["request_policy:all_shards", "response_policy:agg_sum"],
-        Place::Sweep(Sweep::FlushAll | Sweep::FlushDb) => {
-            &["request_policy:all_shards", "response_policy:all_succeeded"]
-        }
-        Place::Sweep(Sweep::Keys) => {
-            &["request_policy:all_shards", "nondeterministic_output_order"]
-        }
-        Place::Sweep(Sweep::Scan) => {
-            &["nondeterministic_output", "request_policy:special", "response_policy:special"]
-        }
-        Place::Sweep(Sweep::RandomKey) => {
-            &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]
-        }
-        _ => tips_by_name(command.name),
-    }
-}
-
-fn tips_by_name(name: &str) -> &'static [&'static str] {
-    match name {
-        "ping" => &["request_policy:all_shards", "response_policy:all_succeeded"],
-        "script|exists" => &["request_policy:all_shards", "response_policy:agg_logical_and"],
-        "script|kill" => &["request_policy:all_shards", "response_policy:one_succeeded"],
-        "config|set" | "script|flush" | "script|load" | "latency|reset" | "slowlog|reset" => {
-            &["request_policy:all_nodes", "response_policy:all_succeeded"]
-        }
-        "wait" | "waitaof" => &["request_policy:all_shards", "response_policy:agg_min"],
-        "info" => {
-            &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]
-        }
-        "latency|doctor" | "latency|histogram" | "latency|history" | "latency|latest" => {
-            &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"]
-        }
-        "slowlog|get" => &["request_policy:all_nodes", "nondeterministic_output"],
-        "slowlog|len" => {
-            &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"]
-        }
-        "command" | "command|docs" | "command|info" | "command|list" | "hgetall" | "hkeys"
-        | "hvals" | "sdiff" | "sinter" | "smembers" | "sunion" => {
-            &["nondeterministic_output_order"]
-        }
-        "client|info"
-        | "client|list"
-        | "cluster|count-failure-reports"
-        | "cluster|getkeysinslot"
-        | "cluster|info"
-        | "cluster|nodes"
-        | "cluster|replicas"
-        | "cluster|shards"
-        | "cluster|slaves"
-        | "cluster|slots"
-        | "object|encoding"
-        | "object|freq"
-        | "object|idletime"
-        | "object|refcount"
-        | "hrandfield"
-        | "hscan"
-        | "spop"
-        | "srandmember"
-        | "sscan"
-        | "xadd"
-        | "xautoclaim"
-        | "xclaim"
-        | "xinfo|consumers"
-        | "xpending"
-        | "xtrim"
-        | "zrandmember"
-        | "zscan"
-        | "pttl"
-        | "time"
-        | "lastsave"
-        | "ttl" => &["nondeterministic_output"],
-        _ => &[],
+    match (command.row().tips, command.place) {
+        ([], Place::Split(_, Merge::Sum)) => &[tip::MULTI_SHARD, tip::AGG_SUM],
+        ([], Place::Split(_, Merge::Ok)) => &[tip::MULTI_SHARD, tip::ALL_SUCCEEDED],
+        ([], Place::Split(_, Merge::Values)) => &[tip::MULTI_SHARD],
+        (stated, _) => stated,
     }
 }
 
@@ -316,7 +234,9 @@ fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
         [by, kind, value] if by.eq_ignore_ascii_case(b"filterby") => {
             match kind.to_ascii_lowercase().as_slice() {
                 b"pattern" => names(&|c| glob::matches(value, c.name.as_bytes())),
-                b"aclcat" => names(&|c| categories(c).any(|name| value == &name.as_bytes()[1..])),
+                b"aclcat" => {
+                    names(&|c| categories(c).iter().any(|name| value == &name.as_bytes()[1..]))
+                }
                 // There are no modules, so no command belongs to one.
                 b"module" => Vec::new(),
                 _ => return BadArgument::Syntax.write(reply),

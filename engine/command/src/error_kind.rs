@@ -5,6 +5,10 @@ use std::sync::LazyLock;
 
 use super::bad_argument::BadArgument;
 
+/// The error when a member lacks a feature that a command [requires](super::Command::requires).
+pub const UNKNOWN_TO_A_MEMBER: &str = "ERR a member of the cluster runs a version without this \
+     command. Nothing was changed; upgrade every node first.";
+
 /// The kinds of error reply that callers distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyErrorKind {

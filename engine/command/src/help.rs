@@ -2,7 +2,9 @@
 
 use piccolo_resp::{Args, Reply};
 
-const CLIENT: &[&str] = &[
+use super::registry::find;
+
+pub(super) const CLIENT: &[&str] = &[
     "GETNAME",
     "    Return the name of the current connection.",
     "GETREDIR",
@@ -45,7 +47,7 @@ const CLIENT: &[&str] = &[
     "    Stop the current client pause, resuming traffic.",
 ];
 
-const CLUSTER: &[&str] = &[
+pub(super) const CLUSTER: &[&str] = &[
     "COUNTKEYSINSLOT <slot>",
     "    Return the number of keys in <slot>, 0 if another node leads it.",
     "GETKEYSINSLOT <slot> <count>",
@@ -66,7 +68,7 @@ const CLUSTER: &[&str] = &[
     "    Return information about slots range mappings.",
 ];
 
-const COMMAND: &[&str] = &[
+pub(super) const COMMAND: &[&str] = &[
     "(no subcommand)",
     "    Return details about all commands.",
     "COUNT",
@@ -81,7 +83,7 @@ const COMMAND: &[&str] = &[
     "    Return the keys from a full command.",
 ];
 
-const CONFIG: &[&str] = &[
+pub(super) const CONFIG: &[&str] = &[
     "GET <pattern>",
     "    Return parameters matching the glob-like <pattern> and their values.",
     "SET <directive> <value>",
@@ -90,7 +92,7 @@ const CONFIG: &[&str] = &[
     "    Reset statistics reported by the INFO command.",
 ];
 
-const LATENCY: &[&str] = &[
+pub(super) const LATENCY: &[&str] = &[
     "DOCTOR",
     "    Return a human readable latency analysis report.",
     "HISTORY <event>",
@@ -103,10 +105,10 @@ const LATENCY: &[&str] = &[
     "    Return histograms for the specified command names: none are kept.",
 ];
 
-const MEMORY: &[&str] =
+pub(super) const MEMORY: &[&str] =
     &["USAGE <key> [SAMPLES <count>]", "    Return memory in bytes used by <key> and its value."];
 
-const OBJECT: &[&str] = &[
+pub(super) const OBJECT: &[&str] = &[
     "ENCODING <key>",
     "    Return the kind of internal representation that Redis would use in order to",
     "    store the value associated with a <key>.",
@@ -119,7 +121,7 @@ const OBJECT: &[&str] = &[
     "    <key>.",
 ];
 
-const SCRIPT: &[&str] = &[
+pub(super) const SCRIPT: &[&str] = &[
     "EXISTS <sha1> [<sha1> ...]",
     "    Return whether each script is in the script cache.",
     "FLUSH [ASYNC|SYNC]",
@@ -130,7 +132,7 @@ const SCRIPT: &[&str] = &[
     "    Load a script into the script cache on every node, and return its SHA-1.",
 ];
 
-const SLOWLOG: &[&str] = &[
+pub(super) const SLOWLOG: &[&str] = &[
     "GET [<count>]",
     "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
     "    Entries are made of:",
@@ -143,7 +145,7 @@ const SLOWLOG: &[&str] = &[
     "    Reset the slowlog.",
 ];
 
-const XGROUP: &[&str] = &[
+pub(super) const XGROUP: &[&str] = &[
     "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
     "    Create a group that reads entries after <id>. MKSTREAM creates a missing stream.",
     "CREATECONSUMER <key> <group> <consumer>",
@@ -156,7 +158,7 @@ const XGROUP: &[&str] = &[
     "    Set the last delivered ID of the group.",
 ];
 
-const XINFO: &[&str] = &[
+pub(super) const XINFO: &[&str] = &[
     "CONSUMERS <key> <group>",
     "    List the consumers of the group.",
     "GROUPS <key>",
@@ -168,20 +170,7 @@ const XINFO: &[&str] = &[
 /// Writes the HELP reply for the container named by the first argument.
 pub fn write(args: &Args<'_>, reply: &mut Reply<'_>) {
     let name = String::from_utf8_lossy(args.get(0)).to_uppercase();
-    let lines = match &name[..] {
-        "CLIENT" => CLIENT,
-        "CLUSTER" => CLUSTER,
-        "COMMAND" => COMMAND,
-        "CONFIG" => CONFIG,
-        "LATENCY" => LATENCY,
-        "MEMORY" => MEMORY,
-        "OBJECT" => OBJECT,
-        "SCRIPT" => SCRIPT,
-        "SLOWLOG" => SLOWLOG,
-        "XGROUP" => XGROUP,
-        "XINFO" => XINFO,
-        _ => &[],
-    };
+    let lines = find(args.get(0)).map_or(&[][..], |container| container.row().help);
     reply.array(lines.len() + 3);
     let head = "<subcommand> [<arg> [value] [opt] ...]. Subcommands are:";
     reply.status(&format!("{name} {head}"));

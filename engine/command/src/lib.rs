@@ -18,12 +18,10 @@ pub mod combine;
 mod containers;
 mod counters;
 pub mod databases;
-mod deletions;
 mod deprecated;
 mod error_kind;
 mod expiry;
 mod in_slot;
-mod key_flags;
 mod long_double;
 mod missing;
 mod multi_key;
@@ -42,7 +40,7 @@ mod table;
 mod tests;
 mod time;
 
-pub use error_kind::ReplyErrorKind;
+pub use error_kind::{ReplyErrorKind, UNKNOWN_TO_A_MEMBER};
 pub use missing::missing;
 pub use registry::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,

@@ -53,7 +53,7 @@ pub fn write_command(
         for text in rest {
             reply.bulk(text);
         }
-        Some((name, name != "n.get"))
+        Some((name, !matches!(op, Op::Get(_))))
     };
     match op {
         Op::Get(GetKind::Whole) => write("n.get", &[b"whole"]),

@@ -1,22 +1,22 @@
-//! Command numbers: the indexes under which calls are counted.
+//! Command numbers: the indexes under which calls are counted. They follow from the command table,
+//! differ between builds, and never reach the network or the disk.
+
+use super::table::ROW_COUNT;
 
 /// The index under which the calls of a command are counted.
 pub type CommandNumber = u16;
 
-/// The command number for unknown or malformed commands.
-pub const OTHER: CommandNumber = COMMAND_NUMBERS as CommandNumber - 1;
-
-/// The command number for a scan in the native protocol, which is not a command on one slot.
-pub const NATIVE_SCAN: CommandNumber = OTHER - 1;
+/// The commands of the table have numbers below this.
+pub const RESERVED: CommandNumber = ROW_COUNT as CommandNumber;
 
 /// The command number for a topology query in the native protocol.
-pub const NATIVE_TOPOLOGY: CommandNumber = OTHER - 2;
+pub const NATIVE_TOPOLOGY: CommandNumber = RESERVED;
 
-/// Regular commands have numbers below this.
-pub const RESERVED: CommandNumber = NATIVE_TOPOLOGY;
+/// The command number for a scan in the native protocol, which is not a command on one slot.
+pub const NATIVE_SCAN: CommandNumber = RESERVED + 1;
+
+/// The command number for unknown or malformed commands, and the highest of all.
+pub const OTHER: CommandNumber = RESERVED + 2;
 
 /// The size of the range of command numbers.
-pub const COMMAND_NUMBERS: usize = 336;
-
-/// Commands with keys have numbers below this: eight bits, so that indexing needs no bounds check.
-pub const KEYED_COMMAND_NUMBERS: usize = 1 << 8;
+pub const COMMAND_NUMBERS: usize = OTHER as usize + 1;

@@ -5,20 +5,20 @@ use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::missing;
 use super::spec::{Command, Place, ResolveError};
-use super::table::{CLIENT, INTERNAL};
+use super::table::{CLIENT, CLIENT_COUNT, INTERNAL};
 
 /// The buckets of an [`Index`]: a power of two, at least twice the number of commands.
-const BUCKETS: usize = 512;
+const BUCKETS: usize = (2 * CLIENT_COUNT).next_power_of_two();
 
-/// Maximum length of a command name, in bytes.
-const NAME_BYTES_MAX: usize = 16;
+/// The longest name, in bytes, of which a [`LowercaseName`] holds every byte.
+const PACKED_BYTES_MAX: usize = 16;
 
 /// How many bytes of an unknown command's name, and of its arguments, the error quotes (source:
 /// redis).
 const ECHO_BYTES_MAX: usize = 128;
 
-static CLIENT_INDEX: Index = Index::new(CLIENT);
-static INTERNAL_INDEX: Index = Index::new(INTERNAL);
+static CLIENT_INDEX: Index = Index::new(&CLIENT);
+static INTERNAL_INDEX: Index = Index::new(&INTERNAL);
 
 /// Looks up a client command by `name`, ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static Command> {
@@ -36,7 +36,7 @@ pub fn find_internal(name: &[u8]) -> Option<&'static Command> {
 
 /// Every command that clients can call.
 pub fn all() -> &'static [Command] {
-    CLIENT
+    &CLIENT
 }
 
 /// Looks up the client command that `args` call, and checks its arity and the lengths of its keys.
@@ -144,13 +144,11 @@ struct Index {
 
 impl Index {
     const fn new(commands: &'static [Command]) -> Self {
-        assert!(2 * commands.len() <= BUCKETS && BUCKETS.is_power_of_two());
+        assert!(2 * commands.len() <= BUCKETS);
         let mut buckets = [None; BUCKETS];
         let mut next = 0;
         while next < commands.len() {
-            let name = commands[next].name.as_bytes();
-            assert!(name.len() <= NAME_BYTES_MAX);
-            let name = LowercaseName::new(name);
+            let name = LowercaseName::new(commands[next].name.as_bytes());
             let mut bucket = name.first_bucket();
             while buckets[bucket].is_some() {
                 bucket = (bucket + 1) % BUCKETS;
@@ -162,11 +160,9 @@ impl Index {
     }
 
     fn find(&self, name: &[u8]) -> Option<&'static Command> {
-        if name.len() > NAME_BYTES_MAX {
-            None
-        } else {
-            self.find_lowercase(LowercaseName::new(name))
-        }
+        self.find_lowercase(LowercaseName::new(name)).filter(|command| {
+            name.len() <= PACKED_BYTES_MAX || command.name.as_bytes().eq_ignore_ascii_case(name)
+        })
     }
 
     #[inline]
@@ -182,8 +178,8 @@ impl Index {
     }
 }
 
-/// A lowercased name of up to [`NAME_BYTES_MAX`] bytes in two `u64`: its first eight bytes,
-/// zero-padded, and its last eight if it is longer than eight.
+/// A lowercased name in two `u64`: its first eight bytes, zero-padded, and its last eight if it is
+/// longer than eight.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct LowercaseName {
     head: u64,
@@ -236,7 +232,7 @@ mod tests {
 
     #[test]
     fn every_command_is_found_by_its_own_name_only_ignoring_case() {
-        for command in CLIENT {
+        for command in &CLIENT {
             let name = command.name.as_bytes();
             for spelling in [name.to_vec(), name.to_ascii_uppercase()] {
                 assert_eq!(find(&spelling).unwrap().name, command.name);
@@ -244,13 +240,21 @@ mod tests {
             assert!(find(&[name, b"?"].concat()).is_none());
             assert!(find_internal(name).is_none());
         }
-        for command in INTERNAL {
+        for command in &INTERNAL {
             assert_eq!(find_internal(command.name.as_bytes()).unwrap().name, command.name);
             assert!(find(command.name.as_bytes()).is_none());
         }
         for name in [&b""[..], b"no", b"slot.count", b"slot\x0ecount", &[b'x'; 17], b"\xff\0"] {
             assert!(find(name).is_none(), "{name:?}");
         }
+    }
+
+    #[test]
+    fn a_long_name_is_compared_in_full() {
+        let command = Command { name: "georadiusbymember_ro", ..CLIENT[0] };
+        let index = Index::new(vec![command].leak());
+        assert!(index.find(b"GEORADIUSBYMEMBER_RO").is_some());
+        assert!(index.find(b"georadiuXXXXember_ro").is_none());
     }
 
     fn resolve_error(line: &[u8]) -> String {

@@ -1,76 +1,159 @@
-//! The `commands!` macro for writing command tables, and the compile-time numbering of commands.
+//! A row of the command table, the `commands!` macro for writing rows, and their numbering at
+//! compile time.
 
-use super::spec::Command;
-use crate::number::{CommandNumber, KEYED_COMMAND_NUMBERS, RESERVED};
+use super::combine::Combiner;
+use super::spec::{Command, Place};
 
-/// The first number of the subcommands. It is fixed because their tables cannot depend on the
-/// length of the main table.
-pub(super) const FIRST_SUBCOMMAND_NUMBER: usize = 232;
+/// The place of a container in its row. [`numbered`] fills in the row's `subcommands`.
+pub(super) const CONTAINER: Place = Place::Container(&[]);
 
-/// Builds a command table. One command per row: name, arity, flags, (first key, last key, step) or
-/// (a constant of `KeySpec`), group, the Redis version that introduced it, where it executes,
-/// summary. Without `numbers from`, rows get their numbers in [`concat_tables`].
+/// Everything about a command. The named columns are not fields of [`Command`], because programs
+/// can build that with a literal.
+#[derive(Clone, Copy)]
+pub(super) struct Row {
+    /// The positional columns, without the number and the subcommands.
+    pub(super) command: Command,
+    /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
+    pub(super) requires: u64,
+    /// The subcommands of a container.
+    pub(super) subcommands: &'static [Row],
+    /// The lines of a container's HELP.
+    pub(super) help: &'static [&'static str],
+    /// Executes the command on sources that may have been gathered from several slots.
+    pub(super) combiner: Option<Combiner>,
+    /// The flags of each of Redis' key specifications, separated by spaces. The default is
+    /// `RW access update` for a write, and otherwise `RO access`.
+    pub(super) key_flags: &'static [&'static str],
+    /// Redis' command tips. The default follows from the [`Merge`](super::Merge), if any.
+    pub(super) tips: &'static [&'static str],
+    /// Redis' ACL categories, separated by spaces. The default follows from the group and flags.
+    pub(super) categories: &'static str,
+    /// See [`Command::secrets`].
+    pub(super) secrets: &'static [(&'static str, usize)],
+    /// See [`Command::part_of`].
+    pub(super) part_of: &'static str,
+    /// The note in `docs/guide/commands.md`, in Markdown.
+    pub(super) note: &'static str,
+}
+
+impl Row {
+    pub(super) const fn new(command: Command, requires: u64) -> Self {
+        Self {
+            command,
+            requires,
+            subcommands: &[],
+            help: &[],
+            combiner: None,
+            key_flags: &[],
+            tips: &[],
+            categories: "",
+            secrets: &[],
+            part_of: "",
+            note: "",
+        }
+    }
+}
+
+/// Redis' command tips: how a cluster client may split a command and merge the replies, and whether
+/// the output is nondeterministic.
+pub(super) mod tip {
+    pub(crate) const ALL_SHARDS: &str = "request_policy:all_shards";
+    pub(crate) const ALL_NODES: &str = "request_policy:all_nodes";
+    pub(crate) const MULTI_SHARD: &str = "request_policy:multi_shard";
+    pub(crate) const SPECIAL_REQUEST: &str = "request_policy:special";
+    pub(crate) const ALL_SUCCEEDED: &str = "response_policy:all_succeeded";
+    pub(crate) const ONE_SUCCEEDED: &str = "response_policy:one_succeeded";
+    pub(crate) const AGG_LOGICAL_AND: &str = "response_policy:agg_logical_and";
+    pub(crate) const AGG_MIN: &str = "response_policy:agg_min";
+    pub(crate) const AGG_SUM: &str = "response_policy:agg_sum";
+    pub(crate) const SPECIAL_RESPONSE: &str = "response_policy:special";
+    pub(crate) const NONDETERMINISTIC: &str = "nondeterministic_output";
+    pub(crate) const UNORDERED: &str = "nondeterministic_output_order";
+}
+
+/// Builds a command table. The positional columns of a row: name, arity, flags, (first key, last
+/// key, step) or (a constant of `KeySpec`), group, the Redis version that introduced the command,
+/// where it executes, and summary. Any other field of [`Row`] can follow as `name: value`.
+///
+/// `requires FEATURES;` before the first row sets the default of that column for the table.
 macro_rules! commands {
     (@keys ($first:literal $last:literal $step:literal)) => {
         $crate::key_spec::KeySpec::fixed($first, $last, $step)
     };
     (@keys ($name:ident)) => { $crate::key_spec::KeySpec::$name };
-    (numbers from $number:expr; $($rows:tt)*) => {
-        &$crate::row::numbered($number, *commands!($($rows)*))
-    };
-    ($($name:literal $arity:literal [$($flag:ident)*] $keys:tt
-        $group:ident $since:literal $place:expr, $summary:literal;)*) => {
-        &[$($crate::spec::Command {
-            name: $name,
-            number: 0,
-            arity: $arity,
-            flags: $crate::spec::Flags(0 $(| $crate::spec::Flags::$flag.0)*),
-            keys: commands!(@keys $keys),
-            group: $crate::spec::Group::$group,
-            since: $since,
-            summary: $summary,
-            place: $place,
+    (requires $requires:expr; $($name:literal $arity:literal [$($flag:ident)*] $keys:tt
+        $group:ident $since:literal $place:expr, $summary:literal
+        $(, $column:ident: $value:expr)*;)*) => {
+        &[$($crate::row::Row {
+            $($column: $value,)*
+            ..$crate::row::Row::new(
+                $crate::spec::Command {
+                    name: $name,
+                    number: 0,
+                    arity: $arity,
+                    flags: $crate::spec::Flags::empty()$(.union($crate::spec::Flags::$flag))*,
+                    keys: commands!(@keys $keys),
+                    group: $crate::spec::Group::$group,
+                    since: $since,
+                    summary: $summary,
+                    place: $place,
+                },
+                $requires,
+            )
         }),*]
     };
+    ($name:literal $($rows:tt)*) => { commands!(requires 0; $name $($rows)*) };
 }
 pub(super) use commands;
 
-/// Numbers `commands` consecutively from `first`.
-pub(super) const fn numbered<const N: usize>(
-    first: usize,
-    mut commands: [Command; N],
-) -> [Command; N] {
-    assert!(first + N <= RESERVED as usize);
+/// The number of rows in `tables`, and the number of their subcommands.
+pub(super) const fn count(mut tables: &[&[Row]]) -> (usize, usize) {
+    let (mut rows, mut subcommands) = (0, 0);
+    while let [table, other_tables @ ..] = tables {
+        let mut table = *table;
+        while let [row, other_rows @ ..] = table {
+            (rows, subcommands, table) =
+                (rows + 1, subcommands + row.subcommands.len(), other_rows);
+        }
+        tables = other_tables;
+    }
+    (rows, subcommands)
+}
+
+/// The rows of `tables` followed by those of their subcommands, `N` in total.
+pub(super) const fn flatten<const N: usize>(mut tables: &[&[Row]]) -> [Row; N] {
+    const fn append(rows: &mut [Row], end: usize, table: &[Row]) -> usize {
+        rows.split_at_mut(end).1.split_at_mut(table.len()).0.copy_from_slice(table);
+        end + table.len()
+    }
+    let (mut rows, mut end) = ([tables[0][0]; N], 0);
+    while let [table, others @ ..] = tables {
+        (end, tables) = (append(&mut rows, end, table), others);
+    }
     let mut at = 0;
+    while end < N {
+        let subcommands = rows[at].subcommands;
+        (end, at) = (append(&mut rows, end, subcommands), at + 1);
+    }
+    rows
+}
+
+/// The commands of `N` rows from index `first` on, each with its index as its number. The
+/// containers among them take their subcommands, in order, from `subcommands`.
+pub(super) const fn numbered<const N: usize>(
+    rows: &[Row],
+    first: usize,
+    mut subcommands: &'static [Command],
+) -> [Command; N] {
+    let (mut commands, mut at) = ([rows[0].command; N], 0);
     while at < N {
-        assert!(commands[at].keys.first == 0 || first + at < KEYED_COMMAND_NUMBERS);
-        commands[at].number = (first + at) as CommandNumber;
+        let row = &rows[first + at];
+        commands[at] = Command { number: (first + at) as u16, ..row.command };
+        if let Place::Container(_) = row.command.place {
+            let (own, others) = subcommands.split_at(row.subcommands.len());
+            (commands[at].place, subcommands) = (Place::Container(own), others);
+        }
         at += 1;
     }
     commands
-}
-
-/// The first number after those of `commands`.
-pub(super) const fn next_number_after(commands: &[Command]) -> usize {
-    commands[commands.len() - 1].number as usize + 1
-}
-
-/// The total number of rows in `tables`.
-pub(super) const fn count(tables: &[&[Command]]) -> usize {
-    match tables {
-        [] => 0,
-        [first, others @ ..] => first.len() + count(others),
-    }
-}
-
-/// Concatenates `tables`, which have `N` rows in total, and numbers the rows from zero.
-pub(super) const fn concat_tables<const N: usize>(mut tables: &[&[Command]]) -> [Command; N] {
-    let mut rows = [tables[0][0]; N];
-    let mut unfilled = rows.as_mut_slice();
-    while let [table, others @ ..] = tables {
-        let (filled, left) = unfilled.split_at_mut(table.len());
-        filled.copy_from_slice(table);
-        (tables, unfilled) = (others, left);
-    }
-    numbered(0, rows)
 }

@@ -9,6 +9,7 @@ use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::Keyspace;
 
 use super::script::{ScriptLimits, Scripts};
+use super::spec::Flags;
 use super::{Command, Place, ScriptGivenBy, databases, in_slot};
 
 /// The error when a write needs more memory than is free. It starts like the OOM error of Redis.
@@ -49,32 +50,43 @@ pub struct Execution<'a> {
     pub scripts: &'a mut Scripts,
 }
 
+/// The known commands of a request.
+fn commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = &'static Command> {
+    let (mut parser, mut at, mut spans) = (Parser::new(Limits::default()), 0, Vec::new());
+    let next = move || {
+        spans.clear();
+        let Ok(Parsed::Command { end, .. }) = parser.next(body, at, &mut spans) else {
+            return None;
+        };
+        at = end;
+        let args = Args::new(body, &spans);
+        Some(match kind {
+            RequestKind::Sweep => super::find_internal(args.get(0)),
+            RequestKind::Command | RequestKind::Unit => super::resolve(&args).ok(),
+        })
+    };
+    std::iter::from_fn(next).flatten()
+}
+
 /// Whether `predicate` is true for any command of a request.
 #[cold]
 pub fn any_command(kind: RequestKind, body: &[u8], predicate: impl Fn(&Command) -> bool) -> bool {
-    let (mut parser, mut at, spans) = (Parser::new(Limits::default()), 0, &mut Vec::new());
-    while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
-        let args = Args::new(body, spans);
-        let command = match kind {
-            RequestKind::Sweep => super::find_internal(args.get(0)),
-            RequestKind::Command | RequestKind::Unit => super::resolve(&args).ok(),
-        };
-        spans.clear();
-        if command.is_some_and(&predicate) {
-            return true;
-        }
-        at = end;
-    }
-    false
+    commands(kind, body).any(predicate)
 }
 
-/// Whether a transaction contains EVAL or `EVAL_RO`. Requesters have resolved EVALSHA to these.
+/// The feature bits that the commands of a request [require](Command::requires).
+#[cold]
+pub fn required_features(kind: RequestKind, body: &[u8]) -> u64 {
+    commands(kind, body).fold(0, |features, command| features | command.requires())
+}
+
+/// Whether a transaction contains a script.
 fn has_script(body: &[u8], spans: &mut Vec<Span>) -> bool {
     let (mut parser, mut at) = (Parser::new(Limits::default()), 0);
     spans.clear();
     while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
-        let name = Args::new(body, spans).get(0);
-        if name.get(..4).is_some_and(|head| head.eq_ignore_ascii_case(b"eval")) {
+        let command = super::find(Args::new(body, spans).get(0));
+        if matches!(command, Some(Command { place: Place::Script(_), .. })) {
             return true;
         }
         spans.clear();
@@ -165,7 +177,7 @@ impl Execution<'_> {
             (Some(command), _)
                 if !has_databases && databases::needs_databases_feature(command, &args) =>
             {
-                reply.error(databases::OLD_MEMBER);
+                reply.error(databases::UPGRADE_NEEDED);
             }
             (Some(command @ Command { place: Place::Script(ScriptGivenBy::Text), .. }), _) => {
                 let limits =
@@ -173,7 +185,9 @@ impl Execution<'_> {
                 scripts.run(args.get(1), &args, limits, keyspace, reply);
             }
             (Some(command), _) => {
-                if keyspace.database() == Database::SCRIPTS && command.name == "slot.clear" {
+                if keyspace.database() == Database::SCRIPTS
+                    && command.flags.contains(Flags::CLEARS_DATABASE)
+                {
                     scripts.flush_cache();
                 }
                 in_slot::run(command, &args, &mut scripts.random_counter, keyspace, reply);

@@ -1,5 +1,4 @@
-//! Command metadata: the row type of the command table, with flags, groups and where a command
-//! executes.
+//! Command metadata: flags, groups and where a command executes.
 
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
@@ -10,7 +9,7 @@ use super::key_spec::KeySpec;
 /// reply is an error and nothing is changed.
 pub type Handler = fn(&Args<'_>, &mut Keyspace<'_>, &mut Reply<'_>);
 
-/// A row of the command table.
+/// A command or subcommand of the command table.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
     /// In lowercase; `container|subcommand` for a subcommand.
@@ -19,7 +18,7 @@ pub struct Command {
     pub number: u16,
     /// The number of arguments, including the name; negative for "at least".
     pub arity: i8,
-    /// Redis' command flags.
+    /// The command's flags.
     pub flags: Flags,
     /// Which arguments are keys.
     pub keys: KeySpec,
@@ -140,75 +139,81 @@ pub enum Sweep {
     FlushAll,
 }
 
-/// Properties of a command, as `COMMAND INFO` names them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Flags(pub(super) u16);
+bitflags::bitflags! {
+    /// Properties of a command: the flags of Redis, and some of Piccolo's own.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Flags: u64 {
+        /// May change keys.
+        const WRITE = 1;
+        /// Changes no keys.
+        const READONLY = 1 << 1;
+        /// Refused when memory is full.
+        const DENYOOM = 1 << 2;
+        /// Not allowed in scripts.
+        const NOSCRIPT = 1 << 3;
+        /// Allowed while data is being loaded.
+        const LOADING = 1 << 4;
+        /// Allowed on a replica with stale data.
+        const STALE = 1 << 5;
+        /// Takes constant or logarithmic time.
+        const FAST = 1 << 6;
+        /// Allowed before authentication.
+        const NO_AUTH = 1 << 7;
+        /// An administrative command.
+        const ADMIN = 1 << 8;
+        /// Not allowed inside MULTI.
+        const NO_MULTI = 1 << 9;
+        /// Not shown by Redis' MONITOR.
+        const SKIP_MONITOR = 1 << 10;
+        /// May have no keys.
+        const NO_MANDATORY_KEYS = 1 << 11;
+        /// The key positions depend on the arguments.
+        const MOVABLEKEYS = 1 << 12;
+        /// The flags shared by EVAL and its variants.
+        const SCRIPT = Self::NOSCRIPT.bits()
+            | Self::STALE.bits()
+            | Self::SKIP_MONITOR.bits()
+            | Self::NO_MANDATORY_KEYS.bits()
+            | Self::MOVABLEKEYS.bits();
+        /// Can block a large server or reveal much about it. In Redis this is not a flag but the
+        /// ACL category `@dangerous`.
+        const DANGEROUS = 1 << 13;
+        /// Treated as a write, although `COMMAND INFO` does not report it as one.
+        const MAY_WRITE = 1 << 14;
+        /// Has no effect but to delete keys, and so is allowed on a full disk.
+        const ONLY_DELETES = 1 << 15;
+        /// A script checks its time limit before the command. Implied for whole-keyspace commands,
+        /// and for commands on collections and bitmaps that are not `FAST`.
+        const MAY_TAKE_LONG = 1 << 16;
+        /// With keys in several slots, tries one key at a time until one yields elements.
+        const KEY_BY_KEY = 1 << 17;
+        /// Empties a slot's part of the selected database. If that database holds the script texts,
+        /// the shard also flushes its script cache.
+        const CLEARS_DATABASE = 1 << 18;
+        /// Left out of `docs/guide/commands.md`.
+        const UNLISTED = 1 << 19;
+    }
+}
 
 impl Flags {
-    /// May change keys.
-    pub const WRITE: Self = Self(1);
-    /// Changes no keys.
-    pub const READONLY: Self = Self(1 << 1);
-    /// Refused when memory is full.
-    pub const DENYOOM: Self = Self(1 << 2);
-    /// Not allowed in scripts.
-    pub const NOSCRIPT: Self = Self(1 << 3);
-    /// Allowed while data is being loaded.
-    pub const LOADING: Self = Self(1 << 4);
-    /// Allowed on a replica with stale data.
-    pub const STALE: Self = Self(1 << 5);
-    /// Takes constant or logarithmic time.
-    pub const FAST: Self = Self(1 << 6);
-    /// Allowed before authentication.
-    pub const NO_AUTH: Self = Self(1 << 7);
-    /// An administrative command.
-    pub const ADMIN: Self = Self(1 << 8);
-    /// Not allowed inside MULTI.
-    pub const NO_MULTI: Self = Self(1 << 9);
-    /// Not shown by Redis' MONITOR.
-    pub const SKIP_MONITOR: Self = Self(1 << 10);
-    /// May have no keys.
-    pub const NO_MANDATORY_KEYS: Self = Self(1 << 11);
-    /// The key positions depend on the arguments.
-    pub const MOVABLEKEYS: Self = Self(1 << 12);
-    /// The flags shared by EVAL and its variants.
-    pub const SCRIPT: Self = Self(
-        Self::NOSCRIPT.0
-            | Self::STALE.0
-            | Self::SKIP_MONITOR.0
-            | Self::NO_MANDATORY_KEYS.0
-            | Self::MOVABLEKEYS.0,
-    );
-    /// Can block a large server or reveal much about it. In Redis this is not a flag but the ACL
-    /// category `@dangerous`.
-    pub const DANGEROUS: Self = Self(1 << 13);
-    /// Treated as a write, although `COMMAND INFO` does not report it as one.
-    pub const MAY_WRITE: Self = Self(1 << 14);
-
-    /// Whether all of `flags` are set.
-    #[inline]
-    pub const fn contains(self, flags: Self) -> bool {
-        self.0 & flags.0 == flags.0
-    }
-
-    /// The names of the flags that are set.
+    /// The names of the flags that are set and that `COMMAND INFO` reports.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        const NAMES: [&str; 13] = [
-            "write",
-            "readonly",
-            "denyoom",
-            "noscript",
-            "loading",
-            "stale",
-            "fast",
-            "no_auth",
-            "admin",
-            "no_multi",
-            "skip_monitor",
-            "no_mandatory_keys",
-            "movablekeys",
+        const NAMES: &[(Flags, &str)] = &[
+            (Flags::WRITE, "write"),
+            (Flags::READONLY, "readonly"),
+            (Flags::DENYOOM, "denyoom"),
+            (Flags::NOSCRIPT, "noscript"),
+            (Flags::LOADING, "loading"),
+            (Flags::STALE, "stale"),
+            (Flags::FAST, "fast"),
+            (Flags::NO_AUTH, "no_auth"),
+            (Flags::ADMIN, "admin"),
+            (Flags::NO_MULTI, "no_multi"),
+            (Flags::SKIP_MONITOR, "skip_monitor"),
+            (Flags::NO_MANDATORY_KEYS, "no_mandatory_keys"),
+            (Flags::MOVABLEKEYS, "movablekeys"),
         ];
-        NAMES.into_iter().enumerate().filter(move |(bit, _)| self.0 >> bit & 1 == 1).map(|(_, n)| n)
+        NAMES.iter().filter(move |(flag, _)| self.contains(*flag)).map(|(_, name)| *name)
     }
 }
 
@@ -291,7 +296,7 @@ impl Command {
 
     /// Whether the command can be called without a subcommand. Among containers, only COMMAND can.
     pub fn is_callable(&self) -> bool {
-        !matches!(self.place, Place::Container(_)) || self.name == "command"
+        !matches!(self.place, Place::Container(_)) || self.arity_ok(1)
     }
 
     /// Looks up a subcommand by `name`, ignoring case.
@@ -305,7 +310,7 @@ impl Command {
     /// Whether the command may change keys.
     #[inline]
     pub fn is_write(&self) -> bool {
-        self.flags.0 & (Flags::WRITE.0 | Flags::MAY_WRITE.0) != 0
+        self.flags.intersects(Flags::WRITE.union(Flags::MAY_WRITE))
     }
 
     /// Whether the command is refused inside MULTI, because it concerns the connection or the
@@ -322,18 +327,9 @@ impl Command {
             )
     }
 
-    /// Whether the command works on a collection, a stream or a bitmap. Old versions support none
-    /// of these commands.
-    pub fn is_on_collections(&self) -> bool {
-        use Group::{Bitmap, Hash, List, Set, SortedSet, Stream};
-        matches!(self.group, Bitmap | Hash | List | Set | SortedSet | Stream)
-            || self.is_sort()
-            || self.name.starts_with("gather.")
-    }
-
-    /// Whether the command is SORT or `SORT_RO`, which belong to several data types.
-    pub(super) fn is_sort(&self) -> bool {
-        matches!(self.name, "sort" | "sort_ro")
+    /// Whether the command's only effect is to delete keys.
+    pub fn only_deletes(&self) -> bool {
+        self.flags.contains(Flags::ONLY_DELETES)
     }
 
     /// Whether the command may need memory, and so is refused when memory is full.

@@ -14,70 +14,96 @@ mod read;
 mod reply_budget;
 mod trim;
 
+use piccolo_schema::features::COLLECTIONS;
+
 use super::collections::arguments::End;
 use super::collections::call::slot;
-use super::row::{FIRST_SUBCOMMAND_NUMBER, commands, next_number_after};
-use super::spec::Command;
-use super::spec::Place::{Container, Session};
+use super::help;
+use super::row::{CONTAINER, Row, commands, tip};
+use super::spec::Place::Session;
 use super::spec::SessionCommand::Help;
 
-pub(super) const ROWS: &[Command] = commands! {
+pub(super) const ROWS: &[Row] = commands! {
+    requires COLLECTIONS;
     "xadd" -5 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xadd),
-        "Add an entry to a stream";
+        "Add an entry to a stream",
+        key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC],
+        note: "See [streams](streams.md).";
     "xlen" 2 [READONLY FAST] (1 1 1) Stream "5.0.0" slot!(entries::xlen),
-        "Count the entries of a stream";
+        "Count the entries of a stream",
+        key_flags: &["RO"];
     "xrange" -4 [READONLY] (1 1 1) Stream "5.0.0" slot!(entries::xrange, End::Head),
         "Get the entries between two ids";
     "xrevrange" -4 [READONLY] (1 1 1) Stream "5.0.0" slot!(entries::xrange, End::Tail),
         "Get the entries between two ids, the newest first";
     "xdel" -3 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(entries::xdel),
-        "Remove entries by their ids";
+        "Remove entries by their ids",
+        key_flags: &["RW delete"];
     "xtrim" -4 [WRITE] (1 1 1) Stream "5.0.0" slot!(trim::xtrim),
-        "Remove the oldest entries";
+        "Remove the oldest entries",
+        key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC],
+        note: "`~` trims exactly, up to its `LIMIT`.";
     "xsetid" -3 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xsetid),
-        "Set the last id of a stream";
+        "Set the last id of a stream",
+        key_flags: &["RW update"];
     "xread" -4 [READONLY MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xread),
-        "Get the entries after an id from one or more streams";
+        "Get the entries after an id from one or more streams",
+        note: "`BLOCK` is refused.";
     "xreadgroup" -7 [WRITE MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
-        "Deliver new or pending entries to a consumer";
+        "Deliver new or pending entries to a consumer",
+        key_flags: &["RO access"],
+        note: "`BLOCK` is refused.";
     "xack" -4 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(pending::xack),
-        "Acknowledge pending entries";
+        "Acknowledge pending entries",
+        key_flags: &["RW update"];
     "xpending" -3 [READONLY] (1 1 1) Stream "5.0.0" slot!(pending::xpending),
-        "List the entries that were delivered but not acknowledged";
+        "List the entries that were delivered but not acknowledged",
+        tips: &[tip::NONDETERMINISTIC];
     "xclaim" -6 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(claim::xclaim),
-        "Transfer pending entries to another consumer";
+        "Transfer pending entries to another consumer",
+        key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC];
     "xautoclaim" -6 [WRITE FAST] (1 1 1) Stream "6.2.0" slot!(claim::xautoclaim),
-        "Find idle pending entries and transfer them to another consumer";
-    "xgroup" -2 [] (0 0 0) Stream "5.0.0" Container(XGROUP),
-        "A container for commands on consumer groups";
-    "xinfo" -2 [] (0 0 0) Stream "5.0.0" Container(XINFO),
-        "A container for stream introspection commands";
+        "Find idle pending entries and transfer them to another consumer",
+        key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC];
+    "xgroup" -2 [] (0 0 0) Stream "5.0.0" CONTAINER,
+        "A container for commands on consumer groups",
+        subcommands: XGROUP, help: help::XGROUP;
+    "xinfo" -2 [] (0 0 0) Stream "5.0.0" CONTAINER,
+        "A container for stream introspection commands",
+        subcommands: XINFO, help: help::XINFO;
 };
 
-const XGROUP: &[Command] = commands! {
-    numbers from FIRST_SUBCOMMAND_NUMBER;
+const XGROUP: &[Row] = commands! {
+    requires COLLECTIONS;
     "xgroup|create" -5 [WRITE DENYOOM] (2 2 1) Stream "5.0.0" slot!(groups::create),
-        "Create a consumer group";
+        "Create a consumer group",
+        key_flags: &["RW insert"];
     "xgroup|createconsumer" 5 [WRITE DENYOOM] (2 2 1) Stream "6.2.0" slot!(groups::add_consumer),
-        "Add a consumer to a group";
+        "Add a consumer to a group",
+        key_flags: &["RW insert"];
     "xgroup|delconsumer" 5 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::remove_consumer),
-        "Remove a consumer and its pending entries from a group";
+        "Remove a consumer and its pending entries from a group",
+        key_flags: &["RW delete"];
     "xgroup|destroy" 4 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::destroy),
-        "Remove a group";
-    "xgroup|help" 2 [LOADING STALE] (0 0 0) Stream "5.0.0" Session(Help),
+        "Remove a group",
+        key_flags: &["RW delete"];
+    "xgroup|help" 2 [LOADING STALE UNLISTED] (0 0 0) Stream "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "xgroup|setid" -5 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::set_id),
-        "Set the last delivered id of a group";
+        "Set the last delivered id of a group",
+        key_flags: &["RW update"];
 };
 
-pub(super) const XINFO: &[Command] = commands! {
-    numbers from next_number_after(XGROUP);
+const XINFO: &[Row] = commands! {
+    requires COLLECTIONS;
     "xinfo|consumers" 4 [READONLY] (2 2 1) Stream "5.0.0" slot!(info::consumers),
-        "List the consumers of a group";
+        "List the consumers of a group",
+        tips: &[tip::NONDETERMINISTIC];
     "xinfo|groups" 3 [READONLY] (2 2 1) Stream "5.0.0" slot!(info::groups),
         "List the groups of a stream";
-    "xinfo|help" 2 [LOADING STALE] (0 0 0) Stream "5.0.0" Session(Help),
+    "xinfo|help" 2 [LOADING STALE UNLISTED] (0 0 0) Stream "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "xinfo|stream" -3 [READONLY] (2 2 1) Stream "5.0.0" slot!(info::stream),
-        "Describe a stream";
+        "Describe a stream",
+        note: "`radix-tree-keys` and `radix-tree-nodes` are derived from the length.";
 };

@@ -1,11 +1,14 @@
 //! The command table. Names, arities, flags and key positions are those of Redis 7, since clients
 //! route by them.
 
+use piccolo_schema::features::COLLECTIONS;
+
 use super::collections::{hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
-use super::row::{FIRST_SUBCOMMAND_NUMBER, commands, concat_tables, count, next_number_after};
+use super::databases::SCRIPT_FEATURES;
+use super::row::{self, CONTAINER, Row, commands, tip};
 use super::spec::Merge::{Ok, Sum, Values};
-use super::spec::Place::{Across, Container, Script, Session, Slot, Split};
+use super::spec::Place::{Across, Script, Session, Slot, Split};
 use super::spec::ScriptGivenBy::{Name, Text};
 use super::spec::SessionCommand::{
     Asking, Auth, Discard, Echo, Exec, Hello, Info, LastSave, Multi, Ping, Quit, Readonly,
@@ -14,14 +17,11 @@ use super::spec::SessionCommand::{
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::spec::{Command, Place};
 use super::{
-    bits, containers, counters, expiry, multi_key, native, rename, slot, streams, strings,
+    bits, containers, counters, expiry, help, multi_key, native, rename, slot, streams, strings,
 };
 
-/// The commands that clients can call.
-pub(super) const CLIENT: &[Command] = &concat_tables::<{ count(TABLES) }>(TABLES);
-
 /// The rows of each data type are defined next to its handlers.
-const TABLES: &[&[Command]] = &[
+const TABLES: &[&[Row]] = &[
     BASIC,
     bits::ROWS,
     hashes::ROWS,
@@ -30,36 +30,83 @@ const TABLES: &[&[Command]] = &[
     sorted_sets::ROWS,
     combine::ROWS,
     streams::ROWS,
+    INTERNAL_ROWS,
 ];
 
+const TOP_LEVEL_COUNT: usize = row::count(TABLES).0;
+const SUBCOMMAND_COUNT: usize = row::count(TABLES).1;
+pub(super) const CLIENT_COUNT: usize = TOP_LEVEL_COUNT - INTERNAL_ROWS.len();
+pub(super) const ROW_COUNT: usize = TOP_LEVEL_COUNT + SUBCOMMAND_COUNT;
+
+/// Every row, at the index of its command's number: client commands, internal commands, and then
+/// subcommands.
+static ROWS: [Row; ROW_COUNT] = row::flatten(TABLES);
+
+/// The commands that clients can call.
+pub(super) static CLIENT: [Command; CLIENT_COUNT] = row::numbered(&ROWS, 0, &SUBCOMMANDS);
+pub(super) static INTERNAL: [Command; INTERNAL_ROWS.len()] =
+    row::numbered(&ROWS, CLIENT_COUNT, &[]);
+static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] = row::numbered(&ROWS, TOP_LEVEL_COUNT, &[]);
+
+impl Command {
+    /// The command's row, with the columns that `Command` has no field for.
+    pub(crate) fn row(&self) -> &'static Row {
+        &ROWS[usize::from(self.number)]
+    }
+
+    /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
+    pub fn requires(&self) -> u64 {
+        self.row().requires
+    }
+
+    /// The arguments that are passwords: each keyword, and how many of them follow it.
+    pub fn secrets(&self) -> &'static [(&'static str, usize)] {
+        self.row().secrets
+    }
+
+    /// The name of the whole-keyspace command that this internal command runs on one slot.
+    pub fn part_of(&self) -> Option<&'static str> {
+        Some(self.row().part_of).filter(|name| !name.is_empty())
+    }
+}
+
 /// String commands, generic key commands, and commands without keys.
-const BASIC: &[Command] = commands! {
+const BASIC: &[Row] = commands! {
     "get" 2 [READONLY FAST] (1 1 1) String "1.0.0" Slot(strings::get),
         "Get the value of a key";
     "set" -3 [WRITE DENYOOM] (1 1 1) String "1.0.0" Slot(strings::set),
-        "Set the string value of a key";
+        "Set the string value of a key",
+        key_flags: &["RW access update variable_flags"],
+        note: "With all options of Redis 7, and `IFEQ` and `IFNE`.";
     "setnx" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::setnx),
-        "Set the value of a key, only if the key does not exist";
+        "Set the value of a key, only if the key does not exist",
+        key_flags: &["OW insert"];
     "setex" 4 [WRITE DENYOOM] (1 1 1) String "2.0.0" Slot(strings::setex),
-        "Set the value and expiration of a key";
+        "Set the value and expiration of a key",
+        key_flags: &["OW update"];
     "psetex" 4 [WRITE DENYOOM] (1 1 1) String "2.6.0" Slot(strings::psetex),
-        "Set the value and expiration in milliseconds of a key";
+        "Set the value and expiration in milliseconds of a key",
+        key_flags: &["OW update"];
     "getset" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::getset),
         "Set the string value of a key and return its old value";
-    "getdel" 2 [WRITE FAST] (1 1 1) String "6.2.0" Slot(strings::getdel),
-        "Get the value of a key and delete the key";
+    "getdel" 2 [WRITE FAST ONLY_DELETES] (1 1 1) String "6.2.0" Slot(strings::getdel),
+        "Get the value of a key and delete the key",
+        key_flags: &["RW access delete"];
     "getex" -2 [WRITE FAST] (1 1 1) String "6.2.0" Slot(strings::getex),
         "Get the value of a key and optionally set its expiration";
     "strlen" 2 [READONLY FAST] (1 1 1) String "2.2.0" Slot(strings::strlen),
-        "Get the length of the value stored in a key";
+        "Get the length of the value stored in a key",
+        key_flags: &["RO"];
     "append" 3 [WRITE DENYOOM FAST] (1 1 1) String "2.0.0" Slot(strings::append),
-        "Append a value to a key";
+        "Append a value to a key",
+        key_flags: &["RW insert"];
     "getrange" 4 [READONLY] (1 1 1) String "2.4.0" Slot(strings::getrange),
         "Get a substring of the string stored at a key";
     "substr" 4 [READONLY] (1 1 1) String "1.0.0" Slot(strings::substr),
         "Get a substring of the string stored at a key";
     "setrange" 4 [WRITE DENYOOM] (1 1 1) String "2.2.0" Slot(strings::setrange),
-        "Overwrite part of a string at key starting at the specified offset";
+        "Overwrite part of a string at key starting at the specified offset",
+        key_flags: &["RW update"];
     "incr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(counters::incr),
         "Increment the integer value of a key by one";
     "decr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(counters::decr),
@@ -73,167 +120,256 @@ const BASIC: &[Command] = commands! {
     "mget" -2 [READONLY FAST] (1 -1 1) String "1.0.0" Split(multi_key::mget, Values),
         "Get the values of all the given keys";
     "mset" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Split(multi_key::mset, Ok),
-        "Set multiple keys to multiple values";
+        "Set multiple keys to multiple values",
+        key_flags: &["OW update"];
     "msetnx" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Slot(multi_key::msetnx),
-        "Set multiple keys to multiple values, only if none of the keys exist";
-    "delex" -2 [WRITE FAST] (1 1 1) String "8.4.0" Slot(strings::delex),
-        "Delete a key if its value equals, or differs from, the given value";
-    "delifeq" 3 [WRITE FAST] (1 1 1) String "9.0.0" Slot(strings::delifeq),
-        "Delete a key if its value equals the given value";
-    "del" -2 [WRITE] (1 -1 1) Generic "1.0.0" Split(multi_key::del, Sum),
-        "Delete a key";
-    "unlink" -2 [WRITE FAST] (1 -1 1) Generic "4.0.0" Split(multi_key::unlink, Sum),
-        "Delete a key";
+        "Set multiple keys to multiple values, only if none of the keys exist",
+        key_flags: &["OW insert"];
+    "delex" -2 [WRITE FAST ONLY_DELETES] (1 1 1) String "8.4.0" Slot(strings::delex),
+        "Delete a key if its value equals, or differs from, the given value",
+        key_flags: &["RW delete"],
+        note: "`IFEQ` and `IFNE`; conditions on digests are refused.";
+    "delifeq" 3 [WRITE FAST ONLY_DELETES] (1 1 1) String "9.0.0" Slot(strings::delifeq),
+        "Delete a key if its value equals the given value",
+        key_flags: &["RW delete"],
+        note: "A Valkey command.";
+    "del" -2 [WRITE ONLY_DELETES] (1 -1 1) Generic "1.0.0" Split(multi_key::del, Sum),
+        "Delete a key",
+        key_flags: &["RM delete"];
+    "unlink" -2 [WRITE FAST ONLY_DELETES] (1 -1 1) Generic "4.0.0" Split(multi_key::unlink, Sum),
+        "Delete a key",
+        key_flags: &["RM delete"];
     "exists" -2 [READONLY FAST] (1 -1 1) Generic "1.0.0" Split(multi_key::exists, Sum),
-        "Determine if a key exists";
+        "Determine if a key exists",
+        key_flags: &["RO"];
     "touch" -2 [READONLY FAST] (1 -1 1) Generic "3.2.1" Split(multi_key::touch, Sum),
-        "Count the keys that exist and mark them as used";
+        "Count the keys that exist and mark them as used",
+        key_flags: &["RO"];
     "expire" -3 [WRITE FAST] (1 1 1) Generic "1.0.0" Slot(expiry::expire),
-        "Set a key's time to live in seconds";
+        "Set a key's time to live in seconds",
+        key_flags: &["RW update"];
     "pexpire" -3 [WRITE FAST] (1 1 1) Generic "2.6.0" Slot(expiry::pexpire),
-        "Set a key's time to live in milliseconds";
+        "Set a key's time to live in milliseconds",
+        key_flags: &["RW update"];
     "expireat" -3 [WRITE FAST] (1 1 1) Generic "1.2.0" Slot(expiry::expireat),
-        "Set the expiration for a key as a UNIX timestamp";
+        "Set the expiration for a key as a UNIX timestamp",
+        key_flags: &["RW update"];
     "pexpireat" -3 [WRITE FAST] (1 1 1) Generic "2.6.0" Slot(expiry::pexpireat),
-        "Set the expiration for a key as a UNIX timestamp specified in milliseconds";
+        "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
+        key_flags: &["RW update"];
     "ttl" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(expiry::ttl),
-        "Get the time to live for a key in seconds";
+        "Get the time to live for a key in seconds",
+        tips: &[tip::NONDETERMINISTIC];
     "pttl" 2 [READONLY FAST] (1 1 1) Generic "2.6.0" Slot(expiry::pttl),
-        "Get the time to live for a key in milliseconds";
+        "Get the time to live for a key in milliseconds",
+        tips: &[tip::NONDETERMINISTIC];
     "expiretime" 2 [READONLY FAST] (1 1 1) Generic "7.0.0" Slot(expiry::expiretime),
         "Get the expiration Unix timestamp for a key";
     "pexpiretime" 2 [READONLY FAST] (1 1 1) Generic "7.0.0" Slot(expiry::pexpiretime),
         "Get the expiration Unix timestamp for a key in milliseconds";
     "persist" 2 [WRITE FAST] (1 1 1) Generic "2.2.0" Slot(expiry::persist),
-        "Remove the expiration from a key";
-    "rename" 3 [WRITE] (1 2 1) Generic "1.0.0" Slot(rename::rename),
-        "Rename a key";
+        "Remove the expiration from a key",
+        key_flags: &["RW update"];
+    "rename" 3 [WRITE MAY_TAKE_LONG] (1 2 1) Generic "1.0.0" Slot(rename::rename),
+        "Rename a key",
+        key_flags: &["RW access delete", "OW update"];
     "renamenx" 3 [WRITE FAST] (1 2 1) Generic "1.0.0" Slot(rename::renamenx),
-        "Rename a key, only if the new key does not exist";
-    "copy" -3 [WRITE DENYOOM] (1 2 1) Generic "6.2.0" Across(rename::copy),
-        "Copy a key";
+        "Rename a key, only if the new key does not exist",
+        key_flags: &["RW access delete", "OW insert"];
+    "copy" -3 [WRITE DENYOOM MAY_TAKE_LONG] (1 2 1) Generic "6.2.0" Across(rename::copy),
+        "Copy a key",
+        key_flags: &["RO access", "OW update"],
+        note: "`DB` works only among databases 0 to 15.";
     "move" 3 [WRITE FAST] (1 1 1) Generic "1.0.0" Across(rename::move_key),
-        "Move a key to another database";
-    "object" -2 [] (0 0 0) Generic "2.2.3" Container(containers::OBJECT),
-        "A container for object introspection commands";
+        "Move a key to another database",
+        note: "Only among databases 0 to 15.";
+    "object" -2 [] (0 0 0) Generic "2.2.3" CONTAINER,
+        "A container for object introspection commands",
+        subcommands: containers::OBJECT, help: help::OBJECT;
     "wait" 3 [NOSCRIPT] (0 0 0) Generic "3.0.0" Session(Wait),
-        "Wait for the synchronous replication of all writes of the connection";
+        "Wait for the synchronous replication of all writes of the connection",
+        tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
+        note: "Returns immediately: 1 with three replicas, because a majority has every \
+            acknowledged write.";
     "waitaof" 4 [NOSCRIPT] (0 0 0) Generic "7.2.0" Session(WaitAof),
-        "Wait for all writes of the connection to be on disk";
+        "Wait for all writes of the connection to be on disk",
+        tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
+        note: "Returns immediately with `--sync always`, and is refused otherwise.";
     "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(slot::kind),
-        "Determine the type stored at key";
+        "Determine the type stored at key",
+        key_flags: &["RO"];
     "dbsize" 1 [READONLY FAST] (0 0 0) Server "1.0.0" Place::Sweep(DbSize),
-        "Return the number of keys";
+        "Return the number of keys",
+        tips: &[tip::ALL_SHARDS, tip::AGG_SUM], categories: "@keyspace @read @fast",
+        note: "Counts the whole cluster.";
     "scan" -2 [READONLY] (0 0 0) Generic "2.8.0" Place::Sweep(Scan),
-        "Incrementally iterate the keys space";
+        "Incrementally iterate the keys space",
+        tips: &[tip::NONDETERMINISTIC, tip::SPECIAL_REQUEST, tip::SPECIAL_RESPONSE],
+        note: "A page holds at most about 256 KiB of keys, regardless of `COUNT`.";
     "keys" 2 [READONLY DANGEROUS] (0 0 0) Generic "1.0.0" Place::Sweep(Keys),
-        "Find all keys matching the given pattern";
+        "Find all keys matching the given pattern",
+        tips: &[tip::ALL_SHARDS, tip::UNORDERED],
+        note: "Returns one reply of any length: use `SCAN` for many keys.";
     "randomkey" 1 [READONLY] (0 0 0) Generic "1.0.0" Place::Sweep(RandomKey),
-        "Return a random key from the keyspace";
-    "flushall" -1 [WRITE DANGEROUS] (0 0 0) Server "1.0.0" Place::Sweep(FlushAll),
-        "Remove all keys of all databases";
-    "flushdb" -1 [WRITE DANGEROUS] (0 0 0) Server "1.0.0" Place::Sweep(FlushDb),
-        "Remove all keys of the selected database";
+        "Return a random key from the keyspace",
+        tips: &[tip::ALL_SHARDS, tip::SPECIAL_RESPONSE, tip::NONDETERMINISTIC];
+    "flushall" -1 [WRITE DANGEROUS ONLY_DELETES] (0 0 0) Server "1.0.0" Place::Sweep(FlushAll),
+        "Remove all keys of all databases",
+        tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED],
+        categories: "@keyspace @write @slow @dangerous",
+        note: "Flushes the whole cluster. `ASYNC` and `SYNC` behave the same.";
+    "flushdb" -1 [WRITE DANGEROUS ONLY_DELETES] (0 0 0) Server "1.0.0" Place::Sweep(FlushDb),
+        "Remove all keys of the selected database",
+        tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED],
+        categories: "@keyspace @write @slow @dangerous",
+        note: "Flushes the whole cluster. `ASYNC` and `SYNC` behave the same.";
     "swapdb" 3 [WRITE FAST DANGEROUS] (0 0 0) Server "4.0.0" Session(SwapDb),
-        "Refused, as in a Redis Cluster";
+        "Refused, as in a Redis Cluster",
+        categories: "@keyspace @write @fast @dangerous";
     "eval" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Text),
-        "Run a Lua script";
+        "Run a Lua script",
+        requires: SCRIPT_FEATURES,
+        note: "See [scripts](scripts.md).";
     "eval_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Text),
-        "Run a read-only Lua script";
+        "Run a read-only Lua script",
+        requires: SCRIPT_FEATURES;
     "evalsha" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Name),
-        "Run a Lua script by its SHA-1";
+        "Run a Lua script by its SHA-1",
+        requires: SCRIPT_FEATURES;
     "evalsha_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Name),
-        "Run a read-only Lua script by its SHA-1";
-    "script" -2 [] (0 0 0) Scripting "2.6.0" Container(containers::SCRIPT),
-        "A container for commands about Lua scripts";
+        "Run a read-only Lua script by its SHA-1",
+        requires: SCRIPT_FEATURES;
+    "script" -2 [] (0 0 0) Scripting "2.6.0" CONTAINER,
+        "A container for commands about Lua scripts",
+        subcommands: containers::SCRIPT, help: help::SCRIPT;
     "ping" -1 [FAST] (0 0 0) Connection "1.0.0" Session(Ping),
-        "Ping the server";
+        "Ping the server",
+        tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED],
+        note: "`-LOADING` until the node has joined a cluster.";
     "echo" 2 [LOADING STALE FAST] (0 0 0) Connection "1.0.0" Session(Echo),
         "Echo the given string";
     "hello" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "6.0.0" Session(Hello),
-        "Choose the version of the protocol, authenticate and name the connection";
+        "Choose the version of the protocol, authenticate and name the connection",
+        secrets: &[("auth", 2)],
+        note: "Versions 2 and 3; `AUTH` and `SETNAME`.";
     "auth" -2 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "1.0.0" Session(Auth),
-        "Authenticate to the server";
+        "Authenticate to the server",
+        secrets: &[("auth", usize::MAX)];
     "select" 2 [LOADING STALE FAST] (0 0 0) Connection "1.0.0" Session(Select),
-        "Change the selected database for the current connection";
+        "Change the selected database for the current connection",
+        note: "0 to 31, or 0 to 15 on the cluster port: see [databases](databases.md).";
     "quit" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "1.0.0" Session(Quit),
         "Close the connection";
     "reset" 1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "6.2.0" Session(Reset),
         "Reset the connection";
-    "client" -2 [] (0 0 0) Connection "2.4.0" Container(containers::CLIENT),
-        "A container for client connection commands";
-    "command" -1 [LOADING STALE] (0 0 0) Server "2.8.13" Container(containers::COMMAND),
-        "Get array of command details";
-    "config" -2 [] (0 0 0) Server "2.0.0" Container(containers::CONFIG),
-        "A container for server configuration commands";
-    "latency" -2 [] (0 0 0) Server "2.8.13" Container(containers::LATENCY),
-        "A container for latency diagnostics commands";
-    "memory" -2 [] (0 0 0) Server "4.0.0" Container(containers::MEMORY),
-        "A container for memory diagnostics commands";
-    "slowlog" -2 [] (0 0 0) Server "2.2.12" Container(containers::SLOWLOG),
-        "A container for slow log commands";
+    "client" -2 [] (0 0 0) Connection "2.4.0" CONTAINER,
+        "A container for client connection commands",
+        subcommands: containers::CLIENT, help: help::CLIENT;
+    "command" -1 [LOADING STALE] (0 0 0) Server "2.8.13" CONTAINER,
+        "Get array of command details",
+        subcommands: containers::COMMAND, help: help::COMMAND, tips: &[tip::UNORDERED],
+        categories: "@connection @slow";
+    "config" -2 [] (0 0 0) Server "2.0.0" CONTAINER,
+        "A container for server configuration commands",
+        subcommands: containers::CONFIG, help: help::CONFIG;
+    "latency" -2 [] (0 0 0) Server "2.8.13" CONTAINER,
+        "A container for latency diagnostics commands",
+        subcommands: containers::LATENCY, help: help::LATENCY;
+    "memory" -2 [] (0 0 0) Server "4.0.0" CONTAINER,
+        "A container for memory diagnostics commands",
+        subcommands: containers::MEMORY, help: help::MEMORY;
+    "slowlog" -2 [] (0 0 0) Server "2.2.12" CONTAINER,
+        "A container for slow log commands",
+        subcommands: containers::SLOWLOG, help: help::SLOWLOG;
     "shutdown" -1 [ADMIN NOSCRIPT LOADING STALE NO_MULTI] (0 0 0) Server "1.0.0" Session(Shutdown),
-        "Transfer leadership of this node's slots, and stop the node";
+        "Transfer leadership of this node's slots, and stop the node",
+        note: "The same as SIGTERM: other nodes lead this node's slots until it restarts. `ABORT` \
+            is refused, as is `SAVE` without `--data-dir`. `NOW` and `FORCE` are ignored.";
     "info" -1 [LOADING STALE DANGEROUS] (0 0 0) Server "1.0.0" Session(Info),
-        "Get information and statistics about the server";
+        "Get information and statistics about the server",
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE],
+        note: "Describes this node, but `keyspace` counts the same keys as `DBSIZE`. Commands are \
+            not timed individually, so their `usec` is 0. `loading` is 1 until the node has joined \
+            a cluster. Omits the fields for forks, files, replicas and lazy freeing.";
     "lastsave" 1 [LOADING STALE FAST DANGEROUS] (0 0 0) Server "1.0.0" Session(LastSave),
-        "Return the Unix time up to which all writes are durable";
+        "Return the Unix time up to which all writes are durable",
+        tips: &[tip::NONDETERMINISTIC], categories: "@fast @admin @dangerous";
     "time" 1 [LOADING STALE FAST] (0 0 0) Server "2.6.0" Session(Time),
-        "Return the current server time";
+        "Return the current server time",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "This node's clock. A connection never gets the same microsecond twice.";
     "multi" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "1.2.0" Session(Multi),
         "Mark the start of a transaction block";
     "exec" 1 [NOSCRIPT LOADING STALE] (0 0 0) Transactions "1.2.0" Session(Exec),
-        "Execute all commands issued after MULTI";
+        "Execute all commands issued after MULTI",
+        note: "Atomic within each slot, not across slots.";
     "discard" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.0.0" Session(Discard),
         "Discard all commands issued after MULTI";
     "watch" -2 [NOSCRIPT LOADING STALE FAST] (1 -1 1) Transactions "2.2.0" Session(Watch),
-        "Watch the given keys to determine execution of the MULTI/EXEC block";
+        "Watch the given keys to determine execution of the MULTI/EXEC block",
+        key_flags: &["RO"],
+        note: "Protects a transaction within [one slot](databases.md). For an absent key or a \
+            stream, `EXEC` may also abort after a failover, a slot migration, or [very many other \
+            watched keys](limits.md).";
     "unwatch" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.2.0" Session(Unwatch),
         "Forget about all watched keys";
-    "cluster" -2 [] (0 0 0) Cluster "3.0.0" Container(containers::CLUSTER),
-        "A container for cluster commands, on the cluster port";
+    "cluster" -2 [] (0 0 0) Cluster "3.0.0" CONTAINER,
+        "A container for cluster commands, on the cluster port",
+        subcommands: containers::CLUSTER, help: help::CLUSTER;
     "readonly" 1 [LOADING STALE FAST] (0 0 0) Cluster "3.0.0" Session(Readonly),
-        "Accepted and ignored: only leaders serve reads";
+        "Accepted and ignored: only leaders serve reads",
+        categories: "@connection @fast";
     "readwrite" 1 [LOADING STALE FAST] (0 0 0) Cluster "3.0.0" Session(Readwrite),
-        "Accepted and ignored, like READONLY";
+        "Accepted and ignored, like READONLY",
+        categories: "@connection @fast";
     "asking" 1 [FAST] (0 0 0) Cluster "3.0.0" Session(Asking),
-        "Accepted and ignored: no node sends ASK redirects";
+        "Accepted and ignored: no node sends ASK redirects",
+        categories: "@connection @fast";
 };
 
 /// The internal commands, which only shards send to each other.
-pub(super) const INTERNAL: &[Command] = commands! {
-    numbers from next_number_after(CLIENT);
+const INTERNAL_ROWS: &[Row] = commands! {
     "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(slot::expect),
         "Whether a watched key is unmodified";
     "version" 2 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(slot::version),
         "Watch a key, and return the token for its state";
     "slot.count" 1 [READONLY FAST] (0 0 0) Internal "0.1.0" Slot(slot::count),
-        "The number of keys of a slot";
+        "The number of keys of a slot",
+        part_of: "dbsize";
     "slot.scan" -3 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::scan),
-        "A page of a slot's keys, and the hash to resume from";
+        "A page of a slot's keys, and the hash to resume from",
+        part_of: "scan";
     "slot.keys" 2 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::keys),
-        "The keys of a slot that match a pattern";
+        "The keys of a slot that match a pattern",
+        part_of: "keys";
     "slot.random" 2 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::random),
-        "A random key of a slot";
-    "slot.clear" 1 [WRITE] (0 0 0) Internal "0.1.0" Slot(slot::clear),
-        "Remove the keys of a slot in one database";
-    "slot.clearall" 1 [WRITE] (0 0 0) Internal "0.2.0" Slot(slot::clear_all),
-        "Remove the keys of a slot in all databases";
+        "A random key of a slot",
+        part_of: "randomkey";
+    "slot.clear" 1 [WRITE ONLY_DELETES CLEARS_DATABASE] (0 0 0) Internal "0.1.0" Slot(slot::clear),
+        "Remove the keys of a slot in one database",
+        part_of: "flushdb";
+    "slot.clearall" 1 [WRITE ONLY_DELETES] (0 0 0) Internal "0.2.0" Slot(slot::clear_all),
+        "Remove the keys of a slot in all databases",
+        part_of: "flushall";
     "in" 2 [READONLY FAST] (0 0 0) Internal "0.2.0" Slot(slot::select),
         "Select the database for the following commands of a transaction";
-    "gather.get" -4 [READONLY] (3 -1 1) Internal "0.2.0" Slot(gathering::get),
-        "Sets and sorted sets, packed for another slot";
-    "gather.read" -4 [READONLY] (0 0 0) Internal "0.2.0" Slot(gathering::read),
-        "Combine operands from other slots with local keys, and return the result";
-    "gather.store" -4 [WRITE DENYOOM] (0 0 0) Internal "0.2.0" Slot(gathering::store),
-        "Combine operands from other slots with local keys, and store the result";
-    "gather.put" 3 [WRITE DENYOOM] (1 1 1) Internal "0.2.0" Slot(gathering::put),
-        "Store a result computed in another slot";
+    "gather.get" -4 [READONLY MAY_TAKE_LONG] (3 -1 1) Internal "0.2.0" Slot(gathering::get),
+        "Sets and sorted sets, packed for another slot",
+        requires: COLLECTIONS;
+    "gather.read" -4 [READONLY MAY_TAKE_LONG] (0 0 0) Internal "0.2.0" Slot(gathering::read),
+        "Combine operands from other slots with local keys, and return the result",
+        requires: COLLECTIONS;
+    "gather.store" -4 [WRITE DENYOOM MAY_TAKE_LONG] (0 0 0) Internal "0.2.0" Slot(gathering::store),
+        "Combine operands from other slots with local keys, and store the result",
+        requires: COLLECTIONS;
+    "gather.put" 3 [WRITE DENYOOM MAY_TAKE_LONG] (1 1 1) Internal "0.2.0" Slot(gathering::put),
+        "Store a result computed in another slot",
+        requires: COLLECTIONS;
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, with or without its value";
     "n.set" 6 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::set),
         "Write an entry under a condition";
-    "n.delete" 3 [WRITE FAST] (1 1 1) Internal "0.1.0" Slot(native::delete),
+    "n.delete" 3 [WRITE FAST ONLY_DELETES] (1 1 1) Internal "0.1.0" Slot(native::delete),
         "Delete an entry under a condition";
     "n.incr" 3 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::incr),
         "Add to an integer";
@@ -243,4 +379,38 @@ pub(super) const INTERNAL: &[Command] = commands! {
         "Set an entry's expiry under a condition";
 };
 
-const _: () = assert!(next_number_after(INTERNAL) <= FIRST_SUBCOMMAND_NUMBER);
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::features::SUPPORTED;
+
+    use super::*;
+    use crate::spec::Flags;
+
+    fn every_command() -> impl Iterator<Item = &'static Command> {
+        CLIENT.iter().chain(&INTERNAL).chain(CLIENT.iter().flat_map(Command::subcommands))
+    }
+
+    #[test]
+    fn each_number_leads_to_the_row_of_its_command() {
+        assert!(every_command().map(|command| usize::from(command.number)).eq(0..ROW_COUNT));
+        for command in every_command() {
+            assert_eq!(command.row().command.name, command.name);
+            let prefix = format!("{}|", command.name);
+            assert!(command.subcommands().iter().all(|sub| sub.name.starts_with(&prefix)));
+        }
+    }
+
+    #[test]
+    fn each_command_that_only_deletes_is_a_write() {
+        for command in every_command().filter(|command| command.only_deletes()) {
+            assert!(command.flags.contains(Flags::WRITE), "{}", command.name);
+        }
+    }
+
+    #[test]
+    fn this_build_advertises_every_feature_that_a_command_requires() {
+        for command in every_command() {
+            assert_eq!(command.requires() & !SUPPORTED, 0, "{}", command.name);
+        }
+    }
+}

@@ -2,6 +2,7 @@
 
 use piccolo_resp::number::parse_i64;
 use piccolo_resp::reply::bulk_bytes;
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Hash;
 use smallvec::SmallVec;
 
@@ -12,42 +13,55 @@ use super::reply_format::{ReplyFormat, count_fitting};
 use super::scan::scan;
 use crate::bad_argument::{BadArgument, integer};
 use crate::long_double::LongDouble;
-use crate::row::commands;
-use crate::spec::Command;
+use crate::row::{Row, commands, tip};
 
-pub(crate) const ROWS: &[Command] = commands! {
+pub(crate) const ROWS: &[Row] = commands! {
+    requires COLLECTIONS;
     "hset" -4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hset),
-        "Set fields of a hash";
+        "Set fields of a hash",
+        key_flags: &["RW update"];
     "hmset" -4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hmset),
-        "Set fields of a hash, and reply OK";
+        "Set fields of a hash, and reply OK",
+        key_flags: &["RW update"];
     "hsetnx" 4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hsetnx),
-        "Set a field that does not exist yet";
+        "Set a field that does not exist yet",
+        key_flags: &["RW insert"];
     "hget" 3 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(hget),
         "Get the value of a field";
     "hmget" -3 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(hmget),
         "Get the values of several fields";
     "hgetall" 2 [READONLY] (1 1 1) Hash "2.0.0" slot!(get_all, Hash, ReplyFormat::MAP),
-        "Get all fields with their values";
+        "Get all fields with their values",
+        tips: &[tip::UNORDERED];
     "hkeys" 2 [READONLY] (1 1 1) Hash "2.0.0" slot!(get_all, Hash, ReplyFormat::NAMES),
-        "Get the names of all fields";
+        "Get the names of all fields",
+        tips: &[tip::UNORDERED];
     "hvals" 2 [READONLY] (1 1 1) Hash "2.0.0" slot!(get_all, Hash, ReplyFormat::VALUES),
-        "Get the values of all fields";
+        "Get the values of all fields",
+        tips: &[tip::UNORDERED];
     "hlen" 2 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(len, Hash),
-        "Count the fields of a hash";
+        "Count the fields of a hash",
+        key_flags: &["RO"];
     "hexists" 3 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(contains, Hash),
-        "Determine whether a field exists";
+        "Determine whether a field exists",
+        key_flags: &["RO"];
     "hstrlen" 3 [READONLY FAST] (1 1 1) Hash "3.2.0" slot!(hstrlen),
-        "Get the length of a field's value";
+        "Get the length of a field's value",
+        key_flags: &["RO"];
     "hdel" -3 [WRITE FAST] (1 1 1) Hash "2.0.0" slot!(remove, Hash),
-        "Remove fields from a hash";
+        "Remove fields from a hash",
+        key_flags: &["RW delete"];
     "hincrby" 4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hincrby),
         "Add an integer to the value of a field";
     "hincrbyfloat" 4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.6.0" slot!(hincrbyfloat),
         "Add a floating-point number to the value of a field";
     "hrandfield" -2 [READONLY] (1 1 1) Hash "6.2.0" slot!(random_elements, Hash),
-        "Get random fields";
+        "Get random fields",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "The count must be at least -1000000.";
     "hscan" -3 [READONLY] (1 1 1) Hash "2.8.0" slot!(scan, Hash, ReplyFormat::FIELDS_FLAT),
-        "Iterate over the fields of a hash";
+        "Iterate over the fields of a hash",
+        tips: &[tip::NONDETERMINISTIC];
 };
 
 fn hset(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -1,5 +1,6 @@
 //! The list commands.
 
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Editor;
 use piccolo_store::collection::Kind::List;
 
@@ -12,24 +13,31 @@ use super::reply_format::ReplyFormat;
 use super::search::{linsert, lpos, lrem};
 use crate::bad_argument::BadArgument;
 use crate::key_at;
-use crate::row::commands;
-use crate::spec::Command;
+use crate::row::{Row, commands};
 
-pub(crate) const ROWS: &[Command] = commands! {
+pub(crate) const ROWS: &[Row] = commands! {
+    requires COLLECTIONS;
     "lpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Head),
-        "Prepend elements to a list";
+        "Prepend elements to a list",
+        key_flags: &["RW insert"];
     "rpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Tail),
-        "Append elements to a list";
+        "Append elements to a list",
+        key_flags: &["RW insert"];
     "lpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Head),
-        "Prepend elements to a list, only if it exists";
+        "Prepend elements to a list, only if it exists",
+        key_flags: &["RW insert"];
     "rpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Tail),
-        "Append elements to a list, only if it exists";
+        "Append elements to a list, only if it exists",
+        key_flags: &["RW insert"];
     "lpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(pop_elements, Head, "lpop"),
-        "Pop elements from the head of a list";
+        "Pop elements from the head of a list",
+        key_flags: &["RW access delete"];
     "rpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(pop_elements, Tail, "rpop"),
-        "Pop elements from the tail of a list";
+        "Pop elements from the tail of a list",
+        key_flags: &["RW access delete"];
     "llen" 2 [READONLY FAST] (1 1 1) List "1.0.0" slot!(len, List),
-        "Count the elements of a list";
+        "Count the elements of a list",
+        key_flags: &["RO"];
     "lindex" 3 [READONLY] (1 1 1) List "1.0.0" slot!(lindex),
         "Get the element at an index";
     "lrange" 4 [READONLY] (1 1 1) List "1.0.0" slot!(lrange),
@@ -37,17 +45,23 @@ pub(crate) const ROWS: &[Command] = commands! {
     "lpos" -3 [READONLY] (1 1 1) List "6.0.6" slot!(lpos),
         "Find the indices of an element";
     "lset" 4 [WRITE DENYOOM] (1 1 1) List "1.0.0" slot!(lset),
-        "Replace the element at an index";
+        "Replace the element at an index",
+        key_flags: &["RW update"];
     "linsert" 5 [WRITE DENYOOM] (1 1 1) List "2.2.0" slot!(linsert),
-        "Insert an element before or after another";
+        "Insert an element before or after another",
+        key_flags: &["RW insert"];
     "lrem" 4 [WRITE] (1 1 1) List "1.0.0" slot!(lrem),
-        "Remove occurrences of an element";
+        "Remove occurrences of an element",
+        key_flags: &["RW delete"];
     "ltrim" 4 [WRITE] (1 1 1) List "1.0.0" slot!(ltrim),
-        "Keep only the elements between two indices";
+        "Keep only the elements between two indices",
+        key_flags: &["RW delete"];
     "lmove" 5 [WRITE DENYOOM] (1 2 1) List "6.2.0" slot!(lmove),
-        "Pop an element from one list and push it to another";
+        "Pop an element from one list and push it to another",
+        key_flags: &["RW access delete", "RW insert"];
     "rpoplpush" 3 [WRITE DENYOOM] (1 2 1) List "1.2.0" slot!(move_element, Tail, Head),
-        "Move an element from the tail of one list to the head of another";
+        "Move an element from the tail of one list to the head of another",
+        key_flags: &["RW access delete", "RW insert"];
 };
 
 fn push(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {

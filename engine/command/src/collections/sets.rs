@@ -1,6 +1,7 @@
 //! The set commands.
 
 use piccolo_resp::number::parse_i64;
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Set;
 
 use super::call::{Call, Outcome, slot};
@@ -9,34 +10,44 @@ use super::random::{random_elements, spop};
 use super::reply_format::ReplyFormat;
 use super::scan::scan;
 use crate::key_at;
-use crate::row::commands;
-use crate::spec::Command;
+use crate::row::{Row, commands, tip};
 
 /// Redis returns a set of up to this many integers sorted (its intset encoding,
 /// `set-max-intset-entries`), and applications rely on that.
 pub(crate) const INTSET_ENTRIES_MAX: usize = 512;
 
-pub(crate) const ROWS: &[Command] = commands! {
+pub(crate) const ROWS: &[Row] = commands! {
+    requires COLLECTIONS;
     "sadd" -3 [WRITE DENYOOM FAST] (1 1 1) Set "1.0.0" slot!(sadd),
-        "Add members to a set";
+        "Add members to a set",
+        key_flags: &["RW insert"];
     "srem" -3 [WRITE FAST] (1 1 1) Set "1.0.0" slot!(remove, Set),
-        "Remove members from a set";
+        "Remove members from a set",
+        key_flags: &["RW delete"];
     "scard" 2 [READONLY FAST] (1 1 1) Set "1.0.0" slot!(len, Set),
-        "Count the members of a set";
+        "Count the members of a set",
+        key_flags: &["RO"];
     "sismember" 3 [READONLY FAST] (1 1 1) Set "1.0.0" slot!(contains, Set),
-        "Determine whether a member is in a set";
+        "Determine whether a member is in a set",
+        key_flags: &["RO"];
     "smismember" -3 [READONLY FAST] (1 1 1) Set "6.2.0" slot!(smismember),
         "Determine which of several members are in a set";
     "smembers" 2 [READONLY] (1 1 1) Set "1.0.0" slot!(smembers),
-        "Get all members of a set";
+        "Get all members of a set",
+        tips: &[tip::UNORDERED];
     "srandmember" -2 [READONLY] (1 1 1) Set "1.0.0" slot!(random_elements, Set),
-        "Get random members";
+        "Get random members",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "The count must be at least -1000000.";
     "spop" -2 [WRITE FAST] (1 1 1) Set "1.0.0" slot!(spop),
-        "Pop random members";
+        "Pop random members",
+        key_flags: &["RW access delete"], tips: &[tip::NONDETERMINISTIC];
     "smove" 4 [WRITE FAST] (1 2 1) Set "1.0.0" slot!(smove),
-        "Move a member from one set to another";
+        "Move a member from one set to another",
+        key_flags: &["RW access delete", "RW insert"];
     "sscan" -3 [READONLY] (1 1 1) Set "2.8.0" slot!(scan, Set, ReplyFormat::NAMES),
-        "Iterate over the members of a set";
+        "Iterate over the members of a set",
+        tips: &[tip::NONDETERMINISTIC];
 };
 
 fn sadd(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -1,5 +1,6 @@
 //! The sorted set commands. Members are ordered by score, then lexicographically.
 
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::SortedSet;
 
 use super::arguments::End::{self, Head, Tail};
@@ -16,18 +17,21 @@ use super::zadd::{zadd, zincrby};
 use super::zrange::RangeQuery;
 use super::zrange::RangeSyntax::{self, Fixed, Full};
 use crate::bad_argument::BadArgument;
-use crate::row::commands;
-use crate::spec::Command;
+use crate::row::{Row, commands, tip};
 
-pub(crate) const ROWS: &[Command] = commands! {
+pub(crate) const ROWS: &[Row] = commands! {
+    requires COLLECTIONS;
     "zadd" -4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zadd),
-        "Add members to a sorted set, or change their scores";
+        "Add members to a sorted set, or change their scores",
+        key_flags: &["RW update"];
     "zincrby" 4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zincrby),
         "Add a number to the score of a member";
     "zrem" -3 [WRITE FAST] (1 1 1) SortedSet "1.2.0" slot!(remove, SortedSet),
-        "Remove members from a sorted set";
+        "Remove members from a sorted set",
+        key_flags: &["RW delete"];
     "zcard" 2 [READONLY FAST] (1 1 1) SortedSet "1.2.0" slot!(len, SortedSet),
-        "Count the members of a sorted set";
+        "Count the members of a sorted set",
+        key_flags: &["RO"];
     "zscore" 3 [READONLY FAST] (1 1 1) SortedSet "1.2.0" slot!(zscore),
         "Get the score of a member";
     "zmscore" -3 [READONLY FAST] (1 1 1) SortedSet "6.2.0" slot!(zmscore),
@@ -53,20 +57,28 @@ pub(crate) const ROWS: &[Command] = commands! {
     "zrevrangebylex" -4 [READONLY] (1 1 1) SortedSet "2.8.9" slot!(range, Fixed(Lex, Tail)),
         "Get the members in a lexicographic range, in reverse order";
     "zremrangebyrank" 4 [WRITE] (1 1 1) SortedSet "2.0.0" slot!(remove_range, Rank),
-        "Remove the members between two ranks";
+        "Remove the members between two ranks",
+        key_flags: &["RW delete"];
     "zremrangebyscore" 4 [WRITE] (1 1 1) SortedSet "1.2.0" slot!(remove_range, Score),
-        "Remove the members between two scores";
+        "Remove the members between two scores",
+        key_flags: &["RW delete"];
     "zremrangebylex" 4 [WRITE] (1 1 1) SortedSet "2.8.9" slot!(remove_range, Lex),
-        "Remove the members in a lexicographic range";
+        "Remove the members in a lexicographic range",
+        key_flags: &["RW delete"];
     "zpopmin" -2 [WRITE FAST] (1 1 1) SortedSet "5.0.0" slot!(pop_members, Head),
-        "Pop the members with the lowest scores";
+        "Pop the members with the lowest scores",
+        key_flags: &["RW access delete"];
     "zpopmax" -2 [WRITE FAST] (1 1 1) SortedSet "5.0.0" slot!(pop_members, Tail),
-        "Pop the members with the highest scores";
+        "Pop the members with the highest scores",
+        key_flags: &["RW access delete"];
     "zrandmember" -2 [READONLY] (1 1 1) SortedSet "6.2.0" slot!(random_elements, SortedSet),
-        "Get random members of a sorted set";
+        "Get random members of a sorted set",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "The count must be at least -1000000.";
     "zscan" -3 [READONLY] (1 1 1) SortedSet "2.8.0"
         slot!(scan, SortedSet, ReplyFormat::SCORED_AS_TEXT),
-        "Iterate over the members of a sorted set";
+        "Iterate over the members of a sorted set",
+        tips: &[tip::NONDETERMINISTIC];
 };
 
 fn zscore(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -10,7 +10,7 @@ use crate::bad_argument::BadArgument;
 pub(super) type Outcome = Result<(), CombineError>;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum CombineError {
+pub(crate) enum CombineError {
     #[error(transparent)]
     Argument(#[from] BadArgument),
     #[error(transparent)]

@@ -9,14 +9,12 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::{Collection, Kind};
 use piccolo_store::keyspace::{Key, Keyspace};
 
-use super::combiners;
 use super::error::{CombineError, Outcome, run_or_write_error};
 use super::operands::{Operands, SET_KINDS};
 use super::packed::{PackedCollection, TransferSize, pack};
-use super::rows::ROWS;
-use crate::collections::arguments::{is_keyword, parse_non_negative};
+use crate::collections::arguments::parse_non_negative;
 use crate::key_spec::KeySpec;
-use crate::spec::Command;
+use crate::spec::{Command, Flags};
 
 /// How a command is executed when its keys are in several slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,10 +28,8 @@ pub enum CrossSlotStrategy {
 impl CrossSlotStrategy {
     /// `None` if the command supports neither strategy.
     pub fn of(command: &Command) -> Option<Self> {
-        match command.name {
-            "lmpop" | "zmpop" => Some(Self::KeyByKey),
-            name => combiners::find(name.as_bytes()).map(|_| Self::Gathered),
-        }
+        let key_by_key = command.flags.contains(Flags::KEY_BY_KEY).then_some(Self::KeyByKey);
+        key_by_key.or(command.row().combiner.map(|_| Self::Gathered))
     }
 }
 
@@ -106,15 +102,13 @@ fn run(
     reply: &mut Reply<'_>,
 ) -> Outcome {
     let name = 2 + 2 * number(args, 1)?.min(args.len());
-    let is_valid_call =
-        |row: &Command| is_keyword(args.get(name), row.name) && row.arity_ok(args.len() - name);
-    if name >= args.len() || !ROWS.iter().any(is_valid_call) {
+    if name >= args.len() {
         return Err(CombineError::Malformed);
     }
     let opened = |index| Ok((args.get(index), PackedCollection::parse(args.get(index + 1))?));
     let fetched = (2..name).step_by(2).map(opened).collect::<Result<_, CombineError>>()?;
     let budget = (!stores).then_some(TransferSize::MAX);
-    combiners::run(Operands { args: args.starting_at(name), keyspace, fetched, budget }, reply)
+    super::run(Operands { args: args.starting_at(name), keyspace, fetched, budget }, reply)
 }
 
 fn number(args: &Args<'_>, index: usize) -> Result<usize, CombineError> {
@@ -184,7 +178,7 @@ mod tests {
             }
             let budget = Some(TransferSize { elements: 400, ..TransferSize::MAX });
             let operands = Operands { budget, ..Operands::new(Args::new(&line, &spans), keyspace) };
-            steps_of(|| combiners::run(operands, &mut Reply::new(&mut out, false)))
+            steps_of(|| crate::combine::run(operands, &mut Reply::new(&mut out, false)))
         };
         for (line, steps_max) in [
             ("zunionstore d 2 a z", 0),

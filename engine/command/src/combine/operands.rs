@@ -16,7 +16,7 @@ use crate::key_at;
 pub(super) const SET_KINDS: &[Kind] = &[Kind::Set, Kind::SortedSet];
 
 /// A command's arguments, its slot's keyspace, and the sources fetched from other slots.
-pub(super) struct Operands<'a, 'k> {
+pub(crate) struct Operands<'a, 'k> {
     pub(super) args: Args<'a>,
     pub(super) keyspace: &'a mut Keyspace<'k>,
     /// The sources fetched from other slots, by key.

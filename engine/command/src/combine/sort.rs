@@ -41,8 +41,12 @@ enum SortKey<'a> {
     Text(Option<&'a [u8]>),
 }
 
-pub(super) fn sort(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
-    let mut options = Options::parse(&operands.args)?;
+pub(super) fn sort(
+    may_store: bool,
+    operands: &mut Operands<'_, '_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let mut options = Options::parse(&operands.args, may_store)?;
     let slot = operands.keyspace.database().home(operands.args.get(1));
     let stored_max = options.destination.map_or(usize::MAX, |_| operands.stored_max());
     let (source, _) = operands.local_source(1, &[Kind::List, Kind::Set, Kind::SortedSet])?;
@@ -105,7 +109,7 @@ impl<'a> Options<'a> {
         destination: None,
     };
 
-    fn parse(args: &Args<'a>) -> Result<Self, CombineError> {
+    fn parse(args: &Args<'a>, may_store: bool) -> Result<Self, CombineError> {
         let (mut options, mut words) = (Self::NONE, args.iter().skip(2));
         while let Some(option) = words.next() {
             let mut next = || words.next().ok_or(SYNTAX);
@@ -122,7 +126,7 @@ impl<'a> Options<'a> {
                 options.by = options.by.and(matches!(by, Pattern::Key { .. }).then_some(by));
             } else if is_keyword(option, "get") {
                 options.gets.push(Pattern::parse(next()?));
-            } else if is_keyword(option, "store") && is_keyword(args.get(0), "sort") {
+            } else if is_keyword(option, "store") && may_store {
                 options.destination = Some(next()?);
             } else {
                 return Err(SYNTAX);

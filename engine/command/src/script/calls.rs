@@ -16,7 +16,7 @@ use super::timer::Timer;
 use crate::bad_argument::BadArgument;
 use crate::in_slot;
 use crate::script::gauges::ScriptGauges;
-use crate::spec::{Command, Flags, Place, ResolveError, SessionCommand};
+use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
 use crate::{databases, docs, help, missing, registry};
 
@@ -187,7 +187,8 @@ impl ScriptRun<'_, '_> {
                 self.check_keys(command, args)?;
                 if command.is_write() {
                     self.check_write(command, args)?;
-                } else if args.len() > 2 && command.name == "mget" {
+                } else if args.len() > 2 && matches!(command.place, Place::Split(_, Merge::Values))
+                {
                     self.check_mget_size(args)?;
                 }
                 in_slot::run(command, args, self.random_counter, self.keyspace, reply);
@@ -197,8 +198,8 @@ impl ScriptRun<'_, '_> {
             (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
             (Place::Session(C::LastSave), _) => reply.integer(self.last_save as i64),
             (Place::Session(C::Info), _) => info::write(args, reply)?,
-            (Place::Session(C::Command), _) => docs::command(args, reply),
-            (Place::Container(_), _) if command.name == "command" => docs::command(args, reply),
+            // COMMAND is the only container that resolves without a subcommand.
+            (Place::Session(C::Command) | Place::Container(_), _) => docs::command(args, reply),
             (Place::Session(C::Help), _) => help::write(args, reply),
             (Place::Session(C::Select), _) => {
                 self.keyspace
@@ -272,7 +273,9 @@ fn resolve_error_text(error: &ResolveError, name: &[u8]) -> String {
 }
 
 fn may_take_long(command: &Command) -> bool {
-    matches!(command.place, Place::Sweep(_))
+    use Group::{Bitmap, Hash, List, Set, SortedSet, Stream};
+    command.flags.contains(Flags::MAY_TAKE_LONG)
+        || matches!(command.place, Place::Sweep(_))
         || !command.flags.contains(Flags::FAST)
-            && (command.is_on_collections() || matches!(command.name, "copy" | "rename"))
+            && matches!(command.group, Bitmap | Hash | List | Set | SortedSet | Stream)
 }

@@ -1,7 +1,7 @@
 //! Per-command call counts, by result.
 
 use piccolo_command::ReplyErrorKind;
-use piccolo_command::number::{COMMAND_NUMBERS, CommandNumber, KEYED_COMMAND_NUMBERS};
+use piccolo_command::number::{COMMAND_NUMBERS, CommandNumber};
 
 use super::gauge::Gauge;
 use super::info::RateMeter;
@@ -48,7 +48,7 @@ impl CallResult {
 /// Call counts by command number and result.
 #[derive(Debug)]
 pub(crate) struct Calls {
-    /// A separate inline array, so that the fast path finds its counter with one instruction.
+    /// A separate inline array, so that the fast path finds its counter without a pointer.
     ok: [u64; COMMAND_NUMBERS],
     others: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBERS]>,
     /// The total of all results other than `Ok`.
@@ -58,11 +58,10 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Counts a successful command with keys.
+    /// Counts a successful command.
     #[inline]
     pub(crate) fn count_ok(&mut self, number: CommandNumber) {
-        debug_assert!(usize::from(number) < KEYED_COMMAND_NUMBERS);
-        self.ok[usize::from(number) % KEYED_COMMAND_NUMBERS] += 1;
+        self.ok[usize::from(number)] += 1;
     }
 
     #[cold]

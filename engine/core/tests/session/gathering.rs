@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use piccolo_core::shard::{Control, ListenerKind, Members, PeerView};
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::NodeId;
 
 use crate::{Node, send};
@@ -137,6 +138,24 @@ fn with_an_old_version_in_the_cluster_a_transaction_on_collections_is_discarded(
         assert!(node.send(&format!("{line}\n")).0.contains("upgrade every node first"), "{line}");
     }
     assert_eq!(node.send("DBSIZE\nSUNION b s\n").0, ":1\n*1\n$1\n1\n");
+}
+
+#[test]
+fn a_transaction_is_refused_exactly_if_a_member_lacks_a_feature_that_a_row_requires() {
+    for feature in (0..u64::BITS).map(|bit| 1 << bit).filter(|bit| SUPPORTED & bit != 0) {
+        let mut node = Node::new(None);
+        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
+        let members = Members { peers, features: SUPPORTED & !feature, ..Members::default() };
+        node.shard.control(Control::Members(Arc::new(members)));
+        for line in ["GET a", "HLEN a", "GETBIT a 0", "XLEN a", "SORT_RO a", "EVAL return 0"] {
+            let name = line.split(' ').next().unwrap();
+            let requires = piccolo_command::find(name.as_bytes()).unwrap().requires();
+            let (replies, _) = node.send(&format!("MULTI\n{line}\nEXEC\n"));
+            let is_refused = replies.contains("upgrade every node first");
+            assert_eq!(is_refused, requires & feature != 0, "{line} without {feature}: {replies}");
+            assert_eq!(replies.contains("EXECABORT"), is_refused, "{line}: {replies}");
+        }
+    }
 }
 
 #[test]

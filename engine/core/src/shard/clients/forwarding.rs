@@ -152,8 +152,8 @@ impl Forwarder {
         {
             return self.fail(connections, &mut env.context, id, ClusterError::OldMember);
         }
-        if request.may_apply_partially(&env.context) {
-            return self.fail(connections, &mut env.context, id, ClusterError::NoCollections);
+        if let Some(error) = request.partial_execution_error(&env.context) {
+            return self.fail(connections, &mut env.context, id, error);
         }
         let (slot, seq, bytes) = (request.head.slot, request.seq, request.body.len());
         let to = slots.destination(&env.context, slot, bytes);
@@ -234,9 +234,8 @@ impl Forwarder {
         match answer {
             Answer::Outcome(Outcome::Done(reply)) => {
                 let Some(request) = self.requests.remove(id) else { return };
-                if request.is_rejected_by_old_member(reply) {
-                    let refusal = ClusterError::NoCollections.reply();
-                    return connections.deliver(&mut env.context, request.reply_to, &refusal);
+                if let Some(error) = request.old_member_error(reply) {
+                    return connections.deliver(&mut env.context, request.reply_to, &error.reply());
                 }
                 connections.deliver(&mut env.context, request.reply_to, reply);
             }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_gossip::State;
 use piccolo_ring::group::is_placeholder;
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::{COLLECTIONS, DATABASES, RENAMES, SCRIPT_TEXTS};
+use piccolo_schema::features::{COLLECTIONS, RENAMES, SUPPORTED};
 use piccolo_schema::ids::NodeId;
 
 use crate::lease::PeerLeases;
@@ -108,10 +109,15 @@ pub enum PollMode {
 }
 
 impl Members {
+    /// The features of this build that some member lacks.
+    pub(crate) fn lacking_features(&self) -> u64 {
+        if self.peers.is_empty() { 0 } else { SUPPORTED & !self.features }
+    }
+
     /// Whether all members support databases and scripts. An older member would treat every
     /// database as database 0.
     pub(crate) fn all_support_databases(&self) -> bool {
-        self.peers.is_empty() || !self.features & (DATABASES | SCRIPT_TEXTS) == 0
+        self.peers.is_empty() || !self.features & SCRIPT_FEATURES == 0
     }
 
     /// Whether all members support collections. An older member would lose them.

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use piccolo_command::native::NAMES;
+use piccolo_command::{find, find_internal};
 use piccolo_resp::{Reply, number};
 use piccolo_schema::time::UnixMillis;
 
@@ -28,16 +29,8 @@ const WORDS_MAX: usize = 8;
 /// Shown in place of a password, as in Redis.
 const REDACTED: &[u8] = b"(redacted)";
 
-/// Commands over all keys, each with the internal command that runs it in one slot or shard.
-const SWEEP_NAMES: [(&str, &str); 7] = [
-    ("dbsize", "SLOT.COUNT"),
-    ("flushall", "SLOT.CLEARALL"),
-    ("flushdb", "SLOT.CLEAR"),
-    ("info", "SHARD.KEYSPACE"),
-    ("keys", "SLOT.KEYS"),
-    ("randomkey", "SLOT.RANDOM"),
-    ("scan", "SLOT.SCAN"),
-];
+/// INFO's query to other shards, which is not in the command table.
+const INFO_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
 
 /// One entry of the slow log.
 #[derive(Debug)]
@@ -236,37 +229,28 @@ impl Slowlog {
 
 /// The public name of a command. Nodes forward some commands under internal names.
 fn public_name(name: &[u8]) -> String {
-    let mut internal = NAMES.iter().chain(&SWEEP_NAMES);
-    let found = internal.find(|(_, internal)| internal.as_bytes() == name);
-    found.map_or_else(|| name.escape_ascii().to_string(), |(public, _)| public.to_uppercase())
+    let found = NAMES.iter().chain(&[INFO_NAMES]).find(|(_, internal)| internal.as_bytes() == name);
+    let public = found.map(|(public, _)| *public).or_else(|| find_internal(name)?.part_of());
+    public.map_or_else(|| name.escape_ascii().to_string(), str::to_uppercase)
 }
 
 /// Splits a possibly truncated command into words, with passwords redacted.
 fn words_of(command: &[u8]) -> Vec<Vec<u8>> {
-    let mut words = unredacted_words_of(command);
-    let is = |at: usize, name: &[u8]| {
-        words.get(at).is_some_and(|word: &Vec<u8>| word.eq_ignore_ascii_case(name))
-    };
-    let indexes_after = |from: usize, names: &[&[u8]], count: usize| {
-        let named = (from..words.len()).filter(|at| names.iter().any(|name| is(*at, name)));
-        named.flat_map(|at| at + 1..=at + count).collect::<Vec<usize>>()
-    };
-    let secret = if is(0, b"auth") {
-        (1..words.len()).collect()
-    } else if is(0, b"hello") {
-        // User and password.
-        indexes_after(1, &[b"auth"], 2)
-    } else if is(0, b"config") && is(1, b"set") {
-        indexes_after(2, &[b"requirepass", b"masterauth"], 1)
-    } else {
-        Vec::new()
-    };
-    for at in secret {
-        if let Some(word) = words.get_mut(at) {
-            *word = REDACTED.to_vec();
+    let words = unredacted_words_of(command);
+    let Some(command) = words.first().and_then(|name| find(name)) else { return words };
+    let command = words.get(1).and_then(|name| command.subcommand(name)).unwrap_or(command);
+    let mut redacted = words.clone();
+    for (keyword, count) in command.secrets() {
+        for at in (0..words.len()).filter(|at| words[*at].eq_ignore_ascii_case(keyword.as_bytes()))
+        {
+            redacted
+                .iter_mut()
+                .skip(at + 1)
+                .take(*count)
+                .for_each(|word| *word = REDACTED.to_vec());
         }
     }
-    words
+    redacted
 }
 
 fn unredacted_words_of(command: &[u8]) -> Vec<Vec<u8>> {

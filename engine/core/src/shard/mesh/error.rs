@@ -1,7 +1,9 @@
 //! Errors that come from the cluster, not from a command. Redis clients know the codes, except
 //! UNKNOWN, which has no equivalent in Redis.
 
+use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_resp::Reply;
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::BODY_BYTES_MAX;
 
@@ -43,11 +45,14 @@ pub(crate) enum ClusterError {
     )]
     NotServed(Slot),
     /// A member with an older version would misread the command.
-    #[error("{}", piccolo_command::databases::OLD_MEMBER)]
+    #[error("{}", piccolo_command::databases::UPGRADE_NEEDED)]
     OldMember,
     /// A member with an older version does not support collections.
     #[error("{}", piccolo_store::collection::CollectionError::OldMember)]
     NoCollections,
+    /// A member with an older version lacks another feature that the command requires.
+    #[error("{}", piccolo_command::UNKNOWN_TO_A_MEMBER)]
+    UnknownToMember,
     /// A request of this many bytes does not fit into a frame.
     #[error(
         "ERR a request of {0} bytes exceeds the limit of {BODY_BYTES_MAX} between nodes. Nothing \
@@ -64,6 +69,16 @@ pub(crate) enum ClusterError {
 }
 
 impl ClusterError {
+    /// The error for commands that require the feature bits `lacking`; `None` if there are none.
+    /// [`SCRIPT_FEATURES`] do not count, since they are checked before a command is dispatched.
+    pub(crate) fn for_features(lacking: u64) -> Option<Self> {
+        match lacking & !SCRIPT_FEATURES {
+            0 => None,
+            COLLECTIONS => Some(Self::NoCollections),
+            _ => Some(Self::UnknownToMember),
+        }
+    }
+
     /// The error encoded in RESP, like every answer.
     #[cold]
     pub(crate) fn reply(self) -> Vec<u8> {
@@ -80,6 +95,16 @@ mod tests {
     use super::ClusterError::{ReadLost, ReplyDropped, Unknown, WriteTimeout};
     use super::*;
     use crate::stats::calls::CallResult;
+
+    #[test]
+    fn any_feature_that_a_command_may_require_has_an_error() {
+        let error = ClusterError::for_features;
+        assert_eq!((error(0), error(SCRIPT_FEATURES)), (None, None));
+        assert_eq!(error(COLLECTIONS | SCRIPT_FEATURES), Some(ClusterError::NoCollections));
+        for future in [1 << 40, 1 << 40 | COLLECTIONS] {
+            assert_eq!(error(future), Some(ClusterError::UnknownToMember));
+        }
+    }
 
     #[test]
     fn a_reply_is_classified_by_its_error_code() {

@@ -66,10 +66,10 @@ impl ServerCall<'_> {
         if let Some(text) = self.slots.transaction_refusal(&self.env.context, &queue) {
             return self.refuse_exec(&execabort_error(text));
         }
-        if !self.env.context.members.all_support_collections()
-            && queue.iter().any(|queued| queued.command.is_on_collections())
-        {
-            let why = ClusterError::NoCollections.to_string();
+        let lacking = self.env.context.members.lacking_features();
+        let lacking = queue.iter().fold(0, |all, queued| all | queued.command.requires() & lacking);
+        if let Some(error) = ClusterError::for_features(lacking) {
+            let why = error.to_string();
             return self.refuse_exec(&execabort_error(why.trim_start_matches("ERR ")));
         }
         let mut slots = queue.iter().filter_map(|queued| queued.slot);

@@ -1,34 +1,39 @@
-//! Commands on collections during a rolling upgrade, while some member does not support them. Such
-//! a member rejects them as malformed, but executes the rest of a transaction.
+//! Commands during a rolling upgrade, while some member lacks a feature that they
+//! [require](piccolo_command::Command::requires). Such a member rejects them as malformed, but
+//! executes the rest of a transaction.
 //!
-//! A single command is sent anyway: its slot's leader may be a member that has the collection.
+//! A single command is sent anyway: its slot's leader may be a member that has the feature.
 
-use piccolo_command::Command;
-use piccolo_command::run::any_command;
+use piccolo_command::run::required_features;
 use piccolo_schema::link::RequestKind;
 
 use super::requests::PendingRequest;
 use crate::shard::context::Context;
+use crate::shard::mesh::error::ClusterError;
 
 /// The reply of every version to a forwarded command that it does not know.
 const MALFORMED: &[u8] = b"-ERR malformed request\r\n";
 
 impl PendingRequest {
-    /// Whether this is a transaction that an old member might execute only in part.
+    /// The error for a transaction that an old member might execute only in part.
     #[inline]
-    pub(super) fn may_apply_partially(&self, context: &Context) -> bool {
-        self.head.kind == RequestKind::Unit
-            && !context.members.all_support_collections()
-            && self.is_on_collections()
+    pub(super) fn partial_execution_error(&self, context: &Context) -> Option<ClusterError> {
+        if self.head.kind != RequestKind::Unit {
+            return None;
+        }
+        match context.members.lacking_features() {
+            0 => None,
+            lacking => ClusterError::for_features(self.requires() & lacking),
+        }
     }
 
-    /// Whether `reply` comes from a member that does not support collections.
+    /// The error to report instead of `reply`, if that comes from a member that lacks a feature.
     #[inline]
-    pub(super) fn is_rejected_by_old_member(&self, reply: &[u8]) -> bool {
-        reply == MALFORMED && self.is_on_collections()
+    pub(super) fn old_member_error(&self, reply: &[u8]) -> Option<ClusterError> {
+        if reply == MALFORMED { ClusterError::for_features(self.requires()) } else { None }
     }
 
-    fn is_on_collections(&self) -> bool {
-        any_command(self.head.kind, &self.body, Command::is_on_collections)
+    fn requires(&self) -> u64 {
+        required_features(self.head.kind, &self.body)
     }
 }
