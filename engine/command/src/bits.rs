@@ -1,18 +1,18 @@
 //! The bitmap commands. Bit 0 of a string is the most significant bit of its first byte.
 
+mod bitfield;
 mod field;
-mod fields;
 mod search;
 
 use piccolo_schema::features::COLLECTIONS;
 
+use super::arguments::match_keyword;
 use super::bad_argument::{BadArgument, integer};
-use super::collections::arguments::match_keyword;
-use super::collections::call::{Call, Outcome, slot};
+use super::call::{Call, Outcome, slot};
 use super::key_at;
 use super::row::{Row, commands};
 use field::Field;
-use fields::{bitfield, string_of, write};
+use bitfield::{bitfield, string_of, write};
 use search::{bitcount, bitpos};
 
 pub(super) const ROWS: &[Row] = commands! {

@@ -1,8 +1,6 @@
 //! The commands of hashes, lists, sets and sorted sets. Each type has a file that starts with its
 //! rows of the command table. The other files hold shared code and the larger commands.
 
-pub(super) mod arguments;
-pub(super) mod call;
 pub(super) mod hashes;
 pub(super) mod lists;
 pub(super) mod pop;

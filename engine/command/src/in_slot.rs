@@ -4,8 +4,8 @@
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
-use super::slot;
 use super::spec::{Command, Place, Sweep};
+use super::sweep;
 use super::sweep_options::{ScanOptions, check_flush_mode};
 
 const SPREAD_DATABASE_ERROR: &str = "CROSSSLOT A script can access only one slot, but this \
@@ -50,13 +50,17 @@ fn run_in_single_slot_database(
             );
         }
         _ if keyspace.database().slot().is_none() => return Err(SPREAD_DATABASE_ERROR),
-        Sweep::DbSize => slot::count(args, keyspace, reply),
-        Sweep::Keys => slot::keys(args, keyspace, reply),
-        Sweep::Scan => slot::scan_single_slot_database(&ScanOptions::parse(args)?, keyspace, reply),
-        Sweep::FlushDb => check_flush_mode(args, 1).map(|()| slot::clear(args, keyspace, reply))?,
+        Sweep::DbSize => sweep::count(args, keyspace, reply),
+        Sweep::Keys => sweep::keys(args, keyspace, reply),
+        Sweep::Scan => {
+            sweep::scan_single_slot_database(&ScanOptions::parse(args)?, keyspace, reply)
+        }
+        Sweep::FlushDb => {
+            check_flush_mode(args, 1).map(|()| sweep::clear(args, keyspace, reply))?
+        }
         Sweep::RandomKey => {
             *random_counter = random_counter.wrapping_add(1);
-            slot::write_key_after(
+            sweep::write_key_after(
                 keyspace.key(&random_counter.to_le_bytes()).hash,
                 keyspace,
                 reply,

@@ -11,8 +11,10 @@ pub mod page;
 pub mod registry;
 pub mod spec;
 
+mod arguments;
 mod bad_argument;
 mod bits;
+mod call;
 mod collections;
 pub mod combine;
 mod containers;
@@ -31,9 +33,9 @@ mod rename;
 mod row;
 pub mod run;
 pub mod script;
-mod slot;
 mod streams;
 mod strings;
+pub mod sweep;
 pub mod sweep_options;
 mod table;
 #[cfg(test)]

@@ -16,8 +16,8 @@ mod trim;
 
 use piccolo_schema::features::COLLECTIONS;
 
-use super::collections::arguments::End;
-use super::collections::call::slot;
+use super::arguments::End;
+use super::call::slot;
 use super::help;
 use super::row::{CONTAINER, Row, commands, tip};
 use super::spec::Place::Session;

@@ -7,17 +7,17 @@ use super::collections::{hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
 use super::databases::SCRIPT_FEATURES;
 use super::row::{self, CONTAINER, Row, commands, tip};
+use super::spec::Command;
 use super::spec::Merge::{Ok, Sum, Values};
-use super::spec::Place::{Across, Script, Session, Slot, Split};
+use super::spec::Place::{self, Across, Script, Session, Slot, Split};
 use super::spec::ScriptGivenBy::{Name, Text};
 use super::spec::SessionCommand::{
     Asking, Auth, Discard, Echo, Exec, Hello, Info, LastSave, Multi, Ping, Quit, Readonly,
     Readwrite, Reset, Select, Shutdown, SwapDb, Time, Unwatch, Wait, WaitAof, Watch,
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
-use super::spec::{Command, Place};
 use super::{
-    bits, containers, counters, expiry, help, multi_key, native, rename, slot, streams, strings,
+    bits, containers, counters, expiry, help, multi_key, native, rename, streams, strings, sweep,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -195,7 +195,7 @@ const BASIC: &[Row] = commands! {
         "Wait for all writes of the connection to be on disk",
         tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
         note: "Returns immediately with `--sync always`, and is refused otherwise.";
-    "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(slot::kind),
+    "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(sweep::kind),
         "Determine the type stored at key",
         key_flags: &["RO"];
     "dbsize" 1 [READONLY FAST] (0 0 0) Server "1.0.0" Place::Sweep(DbSize),
@@ -329,29 +329,29 @@ const BASIC: &[Row] = commands! {
 
 /// The internal commands, which only shards send to each other.
 const INTERNAL_ROWS: &[Row] = commands! {
-    "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(slot::expect),
+    "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(sweep::expect),
         "Whether a watched key is unmodified";
-    "version" 2 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(slot::version),
+    "version" 2 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(sweep::version),
         "Watch a key, and return the token for its state";
-    "slot.count" 1 [READONLY FAST] (0 0 0) Internal "0.1.0" Slot(slot::count),
+    "slot.count" 1 [READONLY FAST] (0 0 0) Internal "0.1.0" Slot(sweep::count),
         "The number of keys of a slot",
         part_of: "dbsize";
-    "slot.scan" -3 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::scan),
+    "slot.scan" -3 [READONLY] (0 0 0) Internal "0.1.0" Slot(sweep::scan),
         "A page of a slot's keys, and the hash to resume from",
         part_of: "scan";
-    "slot.keys" 2 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::keys),
+    "slot.keys" 2 [READONLY] (0 0 0) Internal "0.1.0" Slot(sweep::keys),
         "The keys of a slot that match a pattern",
         part_of: "keys";
-    "slot.random" 2 [READONLY] (0 0 0) Internal "0.1.0" Slot(slot::random),
+    "slot.random" 2 [READONLY] (0 0 0) Internal "0.1.0" Slot(sweep::random),
         "A random key of a slot",
         part_of: "randomkey";
-    "slot.clear" 1 [WRITE ONLY_DELETES CLEARS_DATABASE] (0 0 0) Internal "0.1.0" Slot(slot::clear),
+    "slot.clear" 1 [WRITE ONLY_DELETES CLEARS_DATABASE] (0 0 0) Internal "0.1.0" Slot(sweep::clear),
         "Remove the keys of a slot in one database",
         part_of: "flushdb";
-    "slot.clearall" 1 [WRITE ONLY_DELETES] (0 0 0) Internal "0.2.0" Slot(slot::clear_all),
+    "slot.clearall" 1 [WRITE ONLY_DELETES] (0 0 0) Internal "0.2.0" Slot(sweep::clear_all),
         "Remove the keys of a slot in all databases",
         part_of: "flushall";
-    "in" 2 [READONLY FAST] (0 0 0) Internal "0.2.0" Slot(slot::select),
+    "in" 2 [READONLY FAST] (0 0 0) Internal "0.2.0" Slot(sweep::select),
         "Select the database for the following commands of a transaction";
     "gather.get" -4 [READONLY MAY_TAKE_LONG] (3 -1 1) Internal "0.2.0" Slot(gathering::get),
         "Sets and sorted sets, packed for another slot",

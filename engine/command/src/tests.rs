@@ -1,14 +1,14 @@
 //! Tests of the commands on one slot, with a clock that the test advances.
 
+mod fixture;
 mod growth;
-mod slot;
 mod stream_costs;
 mod undo;
 
+use fixture::{Slot, slot};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Changes;
 use piccolo_store::{Tables, record};
-use slot::{Slot, slot};
 
 use super::*;
 

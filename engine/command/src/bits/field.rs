@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use crate::arguments::parse_non_negative;
 use crate::bad_argument::BadArgument;
-use crate::collections::arguments::parse_non_negative;
 
 /// Redis rejects offsets from this value on. Below it, a read past the end of the string sees
 /// zeros.

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use piccolo_resp::Args;
 
+use crate::arguments::match_keyword;
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::match_keyword;
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 
 /// `key [first last [BYTE | BIT]]`. As in Redis, the range is parsed only if the key exists.
 pub(super) fn bitcount(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -2,8 +2,8 @@
 
 use piccolo_store::collection::Kind;
 
-use super::call::{Call, Outcome};
 use super::reply_format::ReplyFormat;
+use crate::call::{Call, Outcome};
 
 /// `key`
 pub(super) fn len(call: &mut Call<'_, '_, '_>, kind: Kind) -> Outcome {

@@ -6,12 +6,12 @@ use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Hash;
 use smallvec::SmallVec;
 
-use super::call::{Call, Outcome, slot};
 use super::common::{contains, get_all, len, remove};
 use super::random::random_elements;
 use super::reply_format::{ReplyFormat, count_fitting};
 use super::scan::scan;
 use crate::bad_argument::{BadArgument, integer};
+use crate::call::{Call, Outcome, slot};
 use crate::long_double::LongDouble;
 use crate::row::{Row, commands, tip};
 

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use piccolo_store::collection::Collection;
 
-use super::arguments::Indices;
 use super::score;
+use crate::arguments::Indices;
 use crate::bad_argument::BadArgument;
 
 /// What the bounds of a range are compared with.

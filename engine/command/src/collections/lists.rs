@@ -4,14 +4,14 @@ use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Editor;
 use piccolo_store::collection::Kind::List;
 
-use super::arguments::End::{self, Head, Tail};
-use super::arguments::{Indices, index, optional_count};
-use super::call::{Call, Outcome, slot};
 use super::common::len;
 use super::pop;
 use super::reply_format::ReplyFormat;
 use super::search::{linsert, lpos, lrem};
+use crate::arguments::End::{self, Head, Tail};
+use crate::arguments::{Indices, index, optional_count};
 use crate::bad_argument::BadArgument;
+use crate::call::{Call, Outcome, slot};
 use crate::key_at;
 use crate::row::{Row, commands};
 

@@ -3,9 +3,9 @@
 use piccolo_resp::Reply;
 use piccolo_store::collection::Editor;
 
-use super::arguments::End;
-use super::call::Outcome;
 use super::reply_format::{ReplyFormat, write_popped};
+use crate::arguments::End;
+use crate::call::Outcome;
 
 /// Pops up to `count` elements into the reply. If the reply would be too long, pops nothing.
 pub(crate) fn pop_many(

@@ -5,10 +5,10 @@ use piccolo_store::collection::{Collection, Editor, Element, Kind};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::arguments::{has_trailing_option, optional_count, parse_negatable};
-use super::call::{Call, Outcome};
 use super::reply_format::{ReplyFormat, write_popped};
+use crate::arguments::{has_trailing_option, optional_count, parse_negatable};
 use crate::bad_argument::BadArgument;
+use crate::call::{Call, Outcome};
 
 /// Maximum number of elements for a negative count, which allows repeats. The collection's size
 /// does not bound such a reply, and building it blocks the shard.

@@ -7,9 +7,9 @@ use piccolo_resp::reply::{DOUBLE_BYTES_MAX, REPLY_BYTES_MAX, Reply, bulk_bytes};
 use piccolo_schema::limits::COMMAND_BYTES_MAX;
 use piccolo_store::collection::{Collection, Element};
 
-use super::arguments::End;
-use super::call::Outcome;
+use crate::arguments::End;
 use crate::bad_argument::BadArgument;
+use crate::call::Outcome;
 
 /// Maximum size of a reply with popped elements. The longest element fits, and the reply fits in
 /// one frame between nodes. A longer reply would be lost, and its elements with it.

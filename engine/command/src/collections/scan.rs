@@ -3,10 +3,10 @@
 use piccolo_resp::Args;
 use piccolo_store::collection::Kind;
 
-use super::arguments::is_keyword;
-use super::call::{Call, Outcome};
 use super::reply_format::ReplyFormat;
+use crate::arguments::is_keyword;
 use crate::bad_argument::{BadArgument, integer};
+use crate::call::{Call, Outcome};
 use crate::{glob, sweep_options};
 
 /// `key cursor [MATCH pattern] [COUNT count]`

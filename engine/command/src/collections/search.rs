@@ -4,10 +4,10 @@ use piccolo_resp::Args;
 use piccolo_store::collection::Kind::List;
 use piccolo_store::collection::{Collection, Element};
 
-use super::arguments::{End, is_keyword, match_keyword, parse_negatable, parse_non_negative};
-use super::call::{Call, Outcome};
 use super::reply_format::count_fitting;
+use crate::arguments::{End, is_keyword, match_keyword, parse_negatable, parse_non_negative};
 use crate::bad_argument::{BadArgument, integer};
+use crate::call::{Call, Outcome};
 
 /// `key element [RANK rank] [COUNT count] [MAXLEN len]`
 pub(super) fn lpos(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -3,9 +3,6 @@
 use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::SortedSet;
 
-use super::arguments::End::{self, Head, Tail};
-use super::arguments::{has_trailing_option, optional_count};
-use super::call::{Call, Outcome, slot};
 use super::common::{len, remove};
 use super::interval::Interval;
 use super::interval::RangeBy::{self, Lex, Rank, Score};
@@ -16,7 +13,10 @@ use super::scan::scan;
 use super::zadd::{zadd, zincrby};
 use super::zrange::RangeQuery;
 use super::zrange::RangeSyntax::{self, Fixed, Full};
+use crate::arguments::End::{self, Head, Tail};
+use crate::arguments::{has_trailing_option, optional_count};
 use crate::bad_argument::BadArgument;
+use crate::call::{Call, Outcome, slot};
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {

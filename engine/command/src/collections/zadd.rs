@@ -3,10 +3,10 @@
 use piccolo_store::collection::{Editor, Kind};
 use smallvec::SmallVec;
 
-use super::arguments::match_keyword;
-use super::call::{Call, Outcome};
 use super::score;
+use crate::arguments::match_keyword;
 use crate::bad_argument::BadArgument;
+use crate::call::{Call, Outcome};
 
 /// `key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]`
 pub(super) fn zadd(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -5,9 +5,9 @@ use std::ops::Range;
 use piccolo_resp::Args;
 use piccolo_store::collection::Collection;
 
-use super::arguments::{End, is_keyword};
 use super::interval::{Interval, RangeBy};
 use super::reply_format::ReplyFormat;
+use crate::arguments::{End, is_keyword};
 use crate::bad_argument::{BadArgument, integer};
 
 /// `start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`

@@ -1,7 +1,7 @@
 //! Parsing of the `numkeys`, COUNT and LIMIT arguments.
 
 use super::error::{CombineError, SYNTAX};
-use crate::collections::arguments::{is_keyword, parse_non_negative};
+use crate::arguments::{is_keyword, parse_non_negative};
 
 /// Parses a positive integer. The error message calls the argument `name`.
 pub(super) fn parse_positive(word: &[u8], name: &'static str) -> Result<usize, CombineError> {

@@ -12,7 +12,7 @@ use piccolo_store::keyspace::{Key, Keyspace};
 use super::error::{CombineError, Outcome, run_or_write_error};
 use super::operands::{Operands, SET_KINDS};
 use super::packed::{PackedCollection, TransferSize, pack};
-use crate::collections::arguments::parse_non_negative;
+use crate::arguments::parse_non_negative;
 use crate::key_spec::KeySpec;
 use crate::spec::{Command, Flags};
 

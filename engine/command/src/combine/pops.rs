@@ -6,7 +6,7 @@ use piccolo_store::keyspace::Keyspace;
 
 use super::counts::parse_positive;
 use super::error::{CombineError, Outcome, SYNTAX, run_or_write_error};
-use crate::collections::arguments::{End, is_keyword, match_keyword};
+use crate::arguments::{End, is_keyword, match_keyword};
 use crate::collections::pop;
 use crate::collections::reply_format::ReplyFormat;
 use crate::key_at;

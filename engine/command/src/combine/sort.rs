@@ -12,8 +12,8 @@ use piccolo_store::keyspace::Keyspace;
 use super::error::{CombineError, Outcome, SYNTAX};
 use super::operands::Operands;
 use super::pattern::Pattern;
+use crate::arguments::is_keyword;
 use crate::bad_argument::integer;
-use crate::collections::arguments::is_keyword;
 use crate::collections::reply_format::count_fitting;
 use crate::collections::score;
 

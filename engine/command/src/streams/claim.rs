@@ -7,10 +7,10 @@ use super::id::Id;
 use super::layout::{Group, Pending, Stream, Writer, alter_groups};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_delivered};
+use crate::arguments::{is_keyword, parse_non_negative};
 use crate::bad_argument::streams::{BadStream, truncate_for_error};
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::{is_keyword, parse_non_negative};
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 
 /// The default and the maximum COUNT of XAUTOCLAIM (source: redis).
 const COUNT_DEFAULT: usize = 100;

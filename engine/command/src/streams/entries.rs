@@ -8,10 +8,10 @@ use super::id::{Id, IdSpec};
 use super::layout::{Stream, StreamMetadata, alter};
 use super::reply_budget::{ReplyBudget, fields_bytes};
 use super::trim::Trim;
+use crate::arguments::{End, is_keyword};
 use crate::bad_argument::streams::BadStream;
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::{End, is_keyword};
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 
 /// `key [NOMKSTREAM] [trimming] id field value [field value ...]`
 pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> Outcome {

@@ -4,10 +4,10 @@ use piccolo_resp::{Args, Reply};
 
 use super::id::Id;
 use super::layout::{Consumer, Group, NAME_BYTES_MAX, Stream, UNKNOWN, Writer, alter_groups};
+use crate::arguments::is_keyword;
 use crate::bad_argument::streams::{BadStream, truncate_for_error};
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::is_keyword;
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 use crate::key_at;
 
 /// How often empty reads update a consumer's seen time. Consumers cannot block here, so they poll,

@@ -8,10 +8,10 @@ use super::lag::StreamStats;
 use super::layout::{Group, Stream, UNKNOWN};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_entry};
+use crate::arguments::is_keyword;
 use crate::bad_argument::streams::{BadStream, truncate_for_error};
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::is_keyword;
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 use crate::key_at;
 
 /// The default COUNT of XINFO STREAM FULL, which limits each list (source: redis).

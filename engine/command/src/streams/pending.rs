@@ -4,9 +4,9 @@ use super::groups;
 use super::id::Id;
 use super::layout::{Stream, alter_groups};
 use super::reply_budget::ReplyBudget;
+use crate::arguments::is_keyword;
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::is_keyword;
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 
 /// The idle time. It is never negative, although an earlier leader's clock may have been ahead.
 pub(super) fn idle_ms(since_ms: i64, now_ms: i64) -> i64 {

@@ -8,10 +8,10 @@ use super::id::Id;
 use super::lag::StreamStats;
 use super::layout::{Group, Pending, Stream, Writer, alter_groups};
 use super::reply_budget::{ITEM_BYTES, ReplyBudget, write_delivered};
+use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStream;
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::is_keyword;
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 
 /// The id that stands for `>`, as in Redis: the entries never delivered to the group.
 const UNDELIVERED: Id = Id::MAX;

@@ -8,7 +8,7 @@ use super::groups::CallingConsumer;
 use super::id::Id;
 use super::layout::{Entry, Stream};
 use crate::bad_argument::streams::BadStream;
-use crate::collections::call::Outcome;
+use crate::call::Outcome;
 
 /// An upper bound on the reply bytes of one list item apart from its names or fields: an id and
 /// some numbers.

@@ -4,10 +4,10 @@ use piccolo_resp::Args;
 
 use super::id::Id;
 use super::layout::{Writer, alter};
+use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStream;
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::is_keyword;
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 
 /// The default LIMIT of approximate (`~`) trimming, in entries (source: redis).
 const APPROXIMATE_LIMIT: usize = 10_000;

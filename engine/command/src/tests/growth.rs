@@ -6,7 +6,7 @@ use piccolo_schema::ids::ClusterId;
 use piccolo_store::apply::apply;
 use piccolo_store::{KeyHasher, Tables};
 
-use super::slot::{Slot, slot};
+use super::fixture::{Slot, slot};
 
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
 

@@ -5,7 +5,7 @@ use piccolo_store::apply::apply;
 use piccolo_store::collection::steps::steps_of;
 use piccolo_store::{KeyHasher, Tables};
 
-use super::slot::{Slot, slot};
+use super::fixture::{Slot, slot};
 
 /// A slot with the stream `s` of `entries` entries, and its group `g`.
 fn stream(entries: usize) -> Slot {

@@ -3,8 +3,8 @@
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::{Key, Keyspace};
 
-use crate::bad_argument::BadArgument;
-use crate::key_at;
+use super::bad_argument::BadArgument;
+use super::key_at;
 
 /// `Ok` if the handler has written its reply. After `Err` it has changed nothing.
 pub(crate) type Outcome = Result<(), BadArgument>;
@@ -36,7 +36,7 @@ pub(crate) fn answer(
 macro_rules! slot {
     ($handler:path $(, $given:expr)*) => {
         $crate::spec::Place::Slot(|args, keyspace, reply| {
-            use $crate::collections::call::answer;
+            use $crate::call::answer;
             answer(args, keyspace, reply, |call| $handler(call $(, $given)*));
         })
     };

@@ -7,9 +7,8 @@ use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{Entry, WALK_BITS};
 
 use super::bad_argument::BadArgument;
-use super::databases;
 use super::sweep_options::ScanOptions;
-use super::{glob, key_at};
+use super::{databases, glob, key_at};
 
 /// Maximum number of entries that one SCAN step visits, whatever its COUNT: about a millisecond of
 /// work.

@@ -1,9 +1,9 @@
 //! BITFIELD: reads and changes several bit fields of one string in one command.
 
 use super::field::{Field, Overflow};
+use crate::arguments::{is_keyword, match_keyword};
 use crate::bad_argument::{BadArgument, integer};
-use crate::collections::arguments::{is_keyword, match_keyword};
-use crate::collections::call::{Call, Outcome};
+use crate::call::{Call, Outcome};
 
 const OVERFLOWS: [(&str, Overflow); 3] =
     [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];

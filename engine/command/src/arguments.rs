@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use piccolo_resp::Args;
 
-use crate::bad_argument::{BadArgument, integer};
+use super::bad_argument::{BadArgument, integer};
 
 /// The end from which a list or a sorted set is read or changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
