@@ -1,7 +1,6 @@
 //! The bitmap commands. Bit 0 of a string is the most significant bit of its first byte.
 
 mod bitfield;
-mod field;
 mod search;
 
 use piccolo_schema::features::COLLECTIONS;
@@ -11,8 +10,7 @@ use super::bad_argument::{BadArgument, integer};
 use super::call::{Call, Outcome, slot};
 use super::key_at;
 use super::row::{Row, commands};
-use field::Field;
-use bitfield::{bitfield, string_of, write};
+use bitfield::{Field, bitfield, string_of, write};
 use search::{bitcount, bitpos};
 
 pub(super) const ROWS: &[Row] = commands! {

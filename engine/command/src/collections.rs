@@ -1,18 +1,14 @@
 //! The commands of hashes, lists, sets and sorted sets. Each type has a file that starts with its
 //! rows of the command table. The other files hold shared code and the larger commands.
 
+pub(super) mod common;
 pub(super) mod hashes;
 pub(super) mod lists;
-pub(super) mod pop;
 pub(super) mod reply_format;
 pub(super) mod score;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
 pub(super) mod zrange;
 
-mod common;
-mod interval;
 mod random;
-mod scan;
-mod search;
 mod zadd;

@@ -11,12 +11,10 @@ mod algebra;
 mod counts;
 mod error;
 mod operands;
-mod pattern;
 mod pops;
 mod sets;
 mod sort;
 mod sorted_sets;
-mod source;
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::COLLECTIONS;

@@ -5,8 +5,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
 use super::spec::{Command, Place, Sweep};
-use super::sweep;
-use super::sweep_options::{ScanOptions, check_flush_mode};
+use super::sweep::{self, ScanOptions, check_flush_mode};
 
 const SPREAD_DATABASE_ERROR: &str = "CROSSSLOT A script can access only one slot, but this \
      database is spread over all slots: use a single-slot database (16 to 31)";
@@ -53,10 +52,10 @@ fn run_in_single_slot_database(
         Sweep::DbSize => sweep::count(args, keyspace, reply),
         Sweep::Keys => sweep::keys(args, keyspace, reply),
         Sweep::Scan => {
-            sweep::scan_single_slot_database(&ScanOptions::parse(args)?, keyspace, reply)
+            sweep::scan_single_slot_database(&ScanOptions::parse(args)?, keyspace, reply);
         }
         Sweep::FlushDb => {
-            check_flush_mode(args, 1).map(|()| sweep::clear(args, keyspace, reply))?
+            check_flush_mode(args, 1).map(|()| sweep::clear(args, keyspace, reply))?;
         }
         Sweep::RandomKey => {
             *random_counter = random_counter.wrapping_add(1);

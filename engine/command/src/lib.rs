@@ -18,7 +18,6 @@ mod call;
 mod collections;
 pub mod combine;
 mod containers;
-mod counters;
 pub mod databases;
 mod deprecated;
 mod error_kind;
@@ -36,11 +35,11 @@ pub mod script;
 mod streams;
 mod strings;
 pub mod sweep;
-pub mod sweep_options;
 mod table;
 #[cfg(test)]
 mod tests;
 mod time;
+mod transaction;
 
 pub use error_kind::{ReplyErrorKind, UNKNOWN_TO_A_MEMBER};
 pub use missing::missing;

@@ -24,7 +24,7 @@ use piccolo_store::Entry;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::bad_argument::{BadArgument, write_wrong_type};
-use super::{counters, key_at, strings};
+use super::{key_at, strings};
 
 /// The name of each single-slot native operation, and the internal command that implements it.
 pub const NAMES: [(&str, &str); 6] = [
@@ -202,7 +202,7 @@ pub(super) fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 pub(super) fn incr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let result = checked_key(args, keyspace).and_then(|key| {
         let by = number::parse_i64(args.get(2)).ok_or(BadArgument::Syntax)?;
-        Ok((key, counters::add(key, by, keyspace)?))
+        Ok((key, strings::add(key, by, keyspace)?))
     });
     write_number(result, keyspace, reply);
 }

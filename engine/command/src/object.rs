@@ -1,4 +1,4 @@
-//! OBJECT and MEMORY USAGE: introspection of a key.
+//! TYPE, OBJECT and MEMORY USAGE: introspection of a key.
 
 use piccolo_resp::{Args, Reply, number};
 use piccolo_store::collection::{Collection, Kind};
@@ -9,6 +9,12 @@ use super::key_at;
 
 /// The longest value, in bytes, that Redis encodes as `embstr` (source: redis, object.c).
 const EMBSTR_BYTES_MAX: usize = 44;
+
+/// TYPE
+pub(super) fn kind(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let entry = keyspace.get_no_touch(key_at(args, keyspace, 1));
+    reply.status(entry.map_or("none", |entry| entry.type_name()));
+}
 
 /// OBJECT ENCODING: the encoding that Redis would use if SET wrote this value. Redis reports `raw`
 /// after APPEND or SETRANGE; Piccolo does not track that.

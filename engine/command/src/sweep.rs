@@ -1,5 +1,5 @@
-//! TYPE, and the internal commands on one slot: the parts of WATCH, and of whole-keyspace commands
-//! such as SCAN, KEYS and FLUSHDB.
+//! The whole-keyspace commands such as SCAN, KEYS and FLUSHDB: their arguments, and the internal
+//! commands that run them on one slot.
 
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::limits::FRAME_BYTES_AIM;
@@ -7,8 +7,9 @@ use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{Entry, WALK_BITS};
 
 use super::bad_argument::BadArgument;
-use super::sweep_options::ScanOptions;
-use super::{databases, glob, key_at};
+use super::glob;
+
+const SYNTAX: &str = "ERR syntax error";
 
 /// Maximum number of entries that one SCAN step visits, whatever its COUNT: about a millisecond of
 /// work.
@@ -16,25 +17,6 @@ const SCAN_ENTRIES_MAX: usize = 4096;
 
 /// A SCAN step stops once its keys reach this many bytes, so that a page fits in one frame.
 const SCAN_BYTES_MAX: usize = FRAME_BYTES_AIM;
-
-/// TYPE
-pub(super) fn kind(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let entry = keyspace.get_no_touch(key_at(args, keyspace, 1));
-    reply.status(entry.map_or("none", |entry| entry.type_name()));
-}
-
-/// `EXPECT key token`: 1 if the key is unmodified since `VERSION` returned this token; else 0.
-pub(super) fn expect(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let Some(token) = number::parse_u64(args.get(2)) else {
-        return BadArgument::Integer.write(reply);
-    };
-    reply.integer(keyspace.is_unmodified(key_at(args, keyspace, 1), token).into());
-}
-
-/// `VERSION key`: [watches](Keyspace::watch) the key, and returns its token as a signed number.
-pub(super) fn version(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    reply.integer(keyspace.watch(key_at(args, keyspace, 1)).cast_signed());
-}
 
 /// `SLOT.COUNT`: the number of entries, including expired entries that are not yet deleted.
 pub(super) fn count(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
@@ -125,12 +107,6 @@ pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     reply.ok();
 }
 
-/// `IN database`: selects the database within a transaction. Replies 1, like an EXPECT that holds.
-pub(super) fn select(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let selected = databases::parse(args.get(1)).map(|database| keyspace.select(database));
-    reply.integer(selected.is_ok().into());
-}
-
 struct ScanStep<'a> {
     from: u64,
     entries_max: usize,
@@ -193,5 +169,64 @@ impl FoundKeys {
     fn write(&self, reply: &mut Reply<'_>) {
         reply.array(self.keys);
         reply.raw(&self.bulks);
+    }
+}
+
+/// `cursor [MATCH pattern] [COUNT count] [TYPE type]`
+#[derive(Debug)]
+pub struct ScanOptions<'a> {
+    /// Where the scan continues; 0 at its start.
+    pub cursor: u64,
+    /// About how many entries to visit.
+    pub count: usize,
+    /// MATCH and TYPE, each followed by its operand.
+    pub filter: Vec<&'a [u8]>,
+}
+
+impl<'a> ScanOptions<'a> {
+    /// Parses the arguments of SCAN.
+    ///
+    /// # Errors
+    ///
+    /// The error reply for the client.
+    pub fn parse(args: &Args<'a>) -> Result<Self, &'static str> {
+        let cursor = cursor(args.get(1)).ok_or("ERR invalid cursor")?;
+        let (mut count, mut filter) = (10, Vec::new());
+        let mut rest = args.iter().skip(2);
+        while let (Some(option), value) = (rest.next(), rest.next()) {
+            let value = value.ok_or(SYNTAX)?;
+            if option.eq_ignore_ascii_case(b"count") {
+                let given = number::parse_i64(value)
+                    .ok_or("ERR value is not an integer or out of range")?;
+                count = usize::try_from(given).ok().filter(|count| *count > 0).ok_or(SYNTAX)?;
+            } else if option.eq_ignore_ascii_case(b"match") || option.eq_ignore_ascii_case(b"type")
+            {
+                filter.extend([option, value]);
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(Self { cursor, count, filter })
+    }
+}
+
+/// Checks that the arguments from `index` on are just `[SYNC | ASYNC]`.
+///
+/// # Errors
+///
+/// The error reply for the client.
+pub fn check_flush_mode(args: &Args<'_>, index: usize) -> Result<(), &'static str> {
+    let is_mode =
+        |word: &[u8]| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
+    (args.len() <= index + 1 && args.iter().skip(index).all(is_mode)).then_some(()).ok_or(SYNTAX)
+}
+
+/// Parses a cursor as Redis does: an empty string is 0, and a negative number wraps around, which
+/// puts it past every key.
+pub(super) fn cursor(text: &[u8]) -> Option<u64> {
+    match text {
+        b"" => Some(0),
+        [b'-', digits @ ..] => number::parse_u64(digits).map(u64::wrapping_neg),
+        _ => number::parse_u64(text),
     }
 }

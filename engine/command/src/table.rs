@@ -17,7 +17,8 @@ use super::spec::SessionCommand::{
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::{
-    bits, containers, counters, expiry, help, multi_key, native, rename, streams, strings, sweep,
+    bits, containers, expiry, help, multi_key, native, object, rename, streams, strings, sweep,
+    transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -107,15 +108,15 @@ const BASIC: &[Row] = commands! {
     "setrange" 4 [WRITE DENYOOM] (1 1 1) String "2.2.0" Slot(strings::setrange),
         "Overwrite part of a string at key starting at the specified offset",
         key_flags: &["RW update"];
-    "incr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(counters::incr),
+    "incr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::incr),
         "Increment the integer value of a key by one";
-    "decr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(counters::decr),
+    "decr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::decr),
         "Decrement the integer value of a key by one";
-    "incrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(counters::incrby),
+    "incrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::incrby),
         "Increment the integer value of a key by the given amount";
-    "decrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(counters::decrby),
+    "decrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::decrby),
         "Decrement the integer value of a key by the given number";
-    "incrbyfloat" 3 [WRITE DENYOOM FAST] (1 1 1) String "2.6.0" Slot(counters::incrbyfloat),
+    "incrbyfloat" 3 [WRITE DENYOOM FAST] (1 1 1) String "2.6.0" Slot(strings::incrbyfloat),
         "Increment the float value of a key by the given amount";
     "mget" -2 [READONLY FAST] (1 -1 1) String "1.0.0" Split(multi_key::mget, Values),
         "Get the values of all the given keys";
@@ -195,7 +196,7 @@ const BASIC: &[Row] = commands! {
         "Wait for all writes of the connection to be on disk",
         tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
         note: "Returns immediately with `--sync always`, and is refused otherwise.";
-    "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(sweep::kind),
+    "type" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(object::kind),
         "Determine the type stored at key",
         key_flags: &["RO"];
     "dbsize" 1 [READONLY FAST] (0 0 0) Server "1.0.0" Place::Sweep(DbSize),
@@ -329,9 +330,9 @@ const BASIC: &[Row] = commands! {
 
 /// The internal commands, which only shards send to each other.
 const INTERNAL_ROWS: &[Row] = commands! {
-    "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(sweep::expect),
+    "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(transaction::expect),
         "Whether a watched key is unmodified";
-    "version" 2 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(sweep::version),
+    "version" 2 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(transaction::version),
         "Watch a key, and return the token for its state";
     "slot.count" 1 [READONLY FAST] (0 0 0) Internal "0.1.0" Slot(sweep::count),
         "The number of keys of a slot",
@@ -351,7 +352,7 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "slot.clearall" 1 [WRITE ONLY_DELETES] (0 0 0) Internal "0.2.0" Slot(sweep::clear_all),
         "Remove the keys of a slot in all databases",
         part_of: "flushall";
-    "in" 2 [READONLY FAST] (0 0 0) Internal "0.2.0" Slot(sweep::select),
+    "in" 2 [READONLY FAST] (0 0 0) Internal "0.2.0" Slot(transaction::select),
         "Select the database for the following commands of a transaction";
     "gather.get" -4 [READONLY MAY_TAKE_LONG] (3 -1 1) Internal "0.2.0" Slot(gathering::get),
         "Sets and sorted sets, packed for another slot",

@@ -1,9 +1,13 @@
-//! Handlers that several collection types share, such as HLEN, LLEN, SCARD and ZCARD.
+//! Handlers that several collection types share: length, membership, removal, pops and scans.
 
-use piccolo_store::collection::Kind;
+use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::{Editor, Kind};
 
-use super::reply_format::ReplyFormat;
+use super::reply_format::{ReplyFormat, write_popped};
+use crate::arguments::{End, is_keyword};
+use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome};
+use crate::{glob, sweep};
 
 /// `key`
 pub(super) fn len(call: &mut Call<'_, '_, '_>, kind: Kind) -> Outcome {
@@ -31,4 +35,63 @@ pub(super) fn remove(call: &mut Call<'_, '_, '_>, kind: Kind) -> Outcome {
         .alter(call.key, kind, |editor| names.filter(|name| editor.remove(name)).count())?;
     call.reply.count(removed);
     Ok(())
+}
+
+/// Pops up to `count` elements into the reply. If the reply would be too long, pops nothing.
+pub(crate) fn pop_many(
+    editor: &mut Editor<'_>,
+    end: End,
+    count: usize,
+    format: ReplyFormat,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let indices = end.take_range(0..editor.read().len(), 0, count);
+    format.popped().write_range(editor.read(), indices.clone(), end, reply)?;
+    editor.cut(indices);
+    Ok(())
+}
+
+/// Pops one element into the reply, or writes null if the collection is empty.
+pub(super) fn pop_one(editor: &mut Editor<'_>, end: End, reply: &mut Reply<'_>) -> Outcome {
+    let indices = end.take_range(0..editor.read().len(), 0, 1);
+    match editor.read().at(indices.start) {
+        Some(element) => write_popped(element.name, reply)?,
+        None => reply.null(),
+    }
+    editor.cut(indices);
+    Ok(())
+}
+
+/// `key cursor [MATCH pattern] [COUNT count]`
+pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat) -> Outcome {
+    let cursor = sweep::cursor(call.args.get(2)).ok_or(BadArgument::Cursor)?;
+    let collection = call.keyspace.collection(call.key, kind)?;
+    let (mut found, mut next) = (Vec::new(), 0);
+    // Redis parses the options only if the key exists.
+    if !collection.is_empty() {
+        let (pattern, count) = pattern_and_count(call.args)?;
+        next = collection.scan(cursor, count, |element| {
+            if glob::matches(pattern, element.name) {
+                found.push(element);
+            }
+        });
+    }
+    call.reply.array(2);
+    call.reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+    format.write(found.iter().copied(), call.reply)
+}
+
+fn pattern_and_count<'a>(args: &Args<'a>) -> Result<(&'a [u8], usize), BadArgument> {
+    let (mut pattern, mut count) = (&b"*"[..], 10);
+    let mut words = args.iter().skip(3);
+    while let Some(option) = words.next() {
+        match words.next() {
+            Some(word) if is_keyword(option, "match") => pattern = word,
+            Some(word) if is_keyword(option, "count") && integer(word)? > 0 => {
+                count = integer(word)?;
+            }
+            _ => return Err(BadArgument::Syntax),
+        }
+    }
+    Ok((pattern, count as usize))
 }

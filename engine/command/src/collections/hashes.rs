@@ -6,10 +6,9 @@ use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Hash;
 use smallvec::SmallVec;
 
-use super::common::{contains, get_all, len, remove};
+use super::common::{contains, get_all, len, remove, scan};
 use super::random::random_elements;
 use super::reply_format::{ReplyFormat, count_fitting};
-use super::scan::scan;
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome, slot};
 use crate::long_double::LongDouble;

@@ -4,10 +4,9 @@ use piccolo_resp::number::parse_i64;
 use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Set;
 
-use super::common::{contains, len, remove};
+use super::common::{contains, len, remove, scan};
 use super::random::{random_elements, spop};
 use super::reply_format::ReplyFormat;
-use super::scan::scan;
 use crate::call::{Call, Outcome, slot};
 use crate::key_at;
 use crate::row::{Row, commands, tip};

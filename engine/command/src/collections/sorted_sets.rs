@@ -3,16 +3,13 @@
 use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::SortedSet;
 
-use super::common::{len, remove};
-use super::interval::Interval;
-use super::interval::RangeBy::{self, Lex, Rank, Score};
-use super::pop;
+use super::common::{self, len, remove, scan};
 use super::random::random_elements;
 use super::reply_format::ReplyFormat;
-use super::scan::scan;
 use super::zadd::{zadd, zincrby};
-use super::zrange::RangeQuery;
+use super::zrange::RangeBy::{self, Lex, Rank, Score};
 use super::zrange::RangeSyntax::{self, Fixed, Full};
+use super::zrange::{Interval, RangeQuery};
 use crate::arguments::End::{self, Head, Tail};
 use crate::arguments::{has_trailing_option, optional_count};
 use crate::bad_argument::BadArgument;
@@ -144,5 +141,5 @@ fn pop_members(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
         None => (1, ReplyFormat::SCORED_FLAT),
     };
     call.keyspace
-        .alter(call.key, SortedSet, |set| pop::pop_many(set, end, count, format, call.reply))?
+        .alter(call.key, SortedSet, |set| common::pop_many(set, end, count, format, call.reply))?
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_store::collection::{Element, Kind};
 
 use super::error::CombineError;
-use super::source::Source;
+use super::operands::Source;
 
 /// A member and its score.
 pub(super) type Member<'a> = (&'a [u8], f64);

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use piccolo_resp::{Args, Reply};
-use piccolo_store::collection::{Collection, CollectionError, Kind, OwnedCollection};
+use piccolo_store::collection::{Collection, CollectionError, Element, Kind, OwnedCollection};
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::error::{CombineError, Outcome};
 use super::packed::{PackedCollection, TransferSize, pack};
-use super::source::Source;
 use crate::key_at;
 
 /// The source types of the sorted set operations. No other type is fetched from another slot.
@@ -87,5 +86,44 @@ impl<'a, 'k> Operands<'a, 'k> {
             self.keyspace.store(self.keyspace.key(destination), result)?;
         }
         Ok(())
+    }
+}
+
+/// An input of a set operation: a set or sorted set in this slot, or fetched from another slot.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Source<'a> {
+    Local(Collection<'a>),
+    Fetched(&'a PackedCollection<'a>),
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn kind(self) -> Kind {
+        match self {
+            Self::Local(collection) => collection.kind(),
+            Self::Fetched(packed) => packed.kind,
+        }
+    }
+
+    pub(super) fn len(self) -> usize {
+        match self {
+            Self::Local(collection) => collection.len(),
+            Self::Fetched(packed) => packed.elements.len(),
+        }
+    }
+
+    pub(super) fn iter(self) -> impl Iterator<Item = Element<'a>> {
+        let (local, fetched) = match self {
+            Self::Local(collection) => (collection, &[][..]),
+            Self::Fetched(packed) => (Collection::empty(packed.kind), &packed.elements[..]),
+        };
+        local.iter().chain(fetched.iter().copied())
+    }
+
+    /// The value of a member.
+    pub(super) fn get(self, name: &[u8]) -> Option<&'a [u8]> {
+        match self {
+            Self::Local(collection) => collection.get(name),
+            Self::Fetched(packed) => packed.get(name),
+        }
     }
 }

@@ -7,7 +7,7 @@ use piccolo_store::keyspace::Keyspace;
 use super::counts::parse_positive;
 use super::error::{CombineError, Outcome, SYNTAX, run_or_write_error};
 use crate::arguments::{End, is_keyword, match_keyword};
-use crate::collections::pop;
+use crate::collections::common;
 use crate::collections::reply_format::ReplyFormat;
 use crate::key_at;
 use crate::key_spec::keys_after_count;
@@ -44,7 +44,7 @@ fn pop_first(
             reply.array(2);
             reply.bulk(key.bytes);
             keyspace
-                .alter(key, kind, |editor| pop::pop_many(editor, end, count, format, reply))??;
+                .alter(key, kind, |editor| common::pop_many(editor, end, count, format, reply))??;
             return Ok(());
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use piccolo_command::databases::SEVERAL_SLOTS;
 use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::script::{ScriptLimits, declared_keys};
-use piccolo_command::sweep_options::check_flush_mode;
+use piccolo_command::sweep::check_flush_mode;
 use piccolo_command::{ScriptCommand, ScriptGivenBy};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;

@@ -1,7 +1,7 @@
 //! Builds the sweep over all slots for DBSIZE, FLUSHALL, KEYS, RANDOMKEY and SCAN.
 
 use piccolo_command::Sweep;
-use piccolo_command::sweep_options::{ScanOptions, check_flush_mode};
+use piccolo_command::sweep::{ScanOptions, check_flush_mode};
 use piccolo_resp::Args;
 use piccolo_schema::features;
 use piccolo_schema::ids::Slot;
