@@ -112,3 +112,19 @@ pub(crate) fn match_keyword<T, const N: usize>(
     let found = choices.into_iter().find(|(keyword, _)| is_keyword(word, keyword));
     found.map(|(_, choice)| choice).ok_or(BadArgument::Syntax)
 }
+
+/// Parses a positive integer. The error message calls the argument `name`.
+pub(super) fn parse_positive(word: &[u8], name: &'static str) -> Result<usize, BadArgument> {
+    parse_non_negative(word).filter(|count| *count > 0).ok_or(BadArgument::NotPositive(name))
+}
+
+/// `[LIMIT count]`, where 0 means no limit.
+pub(super) fn limit<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<usize, BadArgument> {
+    let mut limit = 0;
+    while let Some(option) = words.next() {
+        let count =
+            words.next().filter(|_| is_keyword(option, "limit")).ok_or(BadArgument::Syntax)?;
+        limit = parse_non_negative(count).ok_or(BadArgument::Negative("LIMIT"))?;
+    }
+    Ok(if limit == 0 { usize::MAX } else { limit })
+}

@@ -133,6 +133,34 @@ pub(super) enum BadArgument {
     ReplyTooLong(usize),
     #[error("ERR the reply is longer than {0} bytes, so nothing was popped: use a smaller count")]
     PopTooLong(usize),
+
+    /// Holds the argument's name.
+    #[error("ERR {0} should be greater than 0")]
+    NotPositive(&'static str),
+    /// Holds the command's name.
+    #[error("ERR at least 1 input key is needed for '{0}' command")]
+    NoKeys(String),
+    #[error("ERR Number of keys can't be greater than number of args")]
+    TooFewKeys,
+    #[error("ERR weight value is not a float")]
+    Weight,
+    #[error("ERR One or more scores can't be converted into double")]
+    ScoreNotADouble,
+    #[error(
+        "CROSSSLOT A BY or GET pattern refers to keys outside the slot of the sorted key: give \
+         them its {{hashtag}}, or use a single-slot database (16 to 31)"
+    )]
+    Pattern,
+    #[error("ERR the GET patterns return more than 64 MiB: request fewer elements with LIMIT")]
+    GetResultTooLarge,
+    #[error(
+        "CROSSSLOT More than 250000 elements or 16 MiB would be transferred between slots: give \
+         the keys the same {{hashtag}}, or use a single-slot database (16 to 31)"
+    )]
+    TransferTooLarge,
+    /// An internal request that no correct shard sends.
+    #[error("ERR malformed request")]
+    Malformed,
 }
 
 impl From<BadStream> for BadArgument {

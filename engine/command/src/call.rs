@@ -17,27 +17,36 @@ pub(crate) struct Call<'a, 'k, 'r> {
     pub(crate) reply: &'a mut Reply<'r>,
 }
 
-/// Runs `handler`. If it fails, replaces its partial reply with the error.
+/// Runs `run`. If it fails, replaces its partial reply with the error.
 #[inline]
-pub(crate) fn answer(
+pub(crate) fn run_or_write_error<'r>(
+    reply: &mut Reply<'r>,
+    run: impl FnOnce(&mut Reply<'r>) -> Outcome,
+) {
+    let start = reply.written();
+    if let Err(error) = run(reply) {
+        reply.truncate(start);
+        error.write(reply);
+    }
+}
+
+/// Runs `handler` with the first argument as its key.
+#[inline]
+pub(crate) fn run_handler(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
     handler: impl FnOnce(&mut Call<'_, '_, '_>) -> Outcome,
 ) {
-    let (key, start) = (key_at(args, keyspace, 1), reply.written());
-    if let Err(error) = handler(&mut Call { args, key, keyspace, reply }) {
-        reply.truncate(start);
-        error.write(reply);
-    }
+    let key = key_at(args, keyspace, 1);
+    run_or_write_error(reply, |reply| handler(&mut Call { args, key, keyspace, reply }));
 }
 
 /// Builds the `Place::Slot` of a table row from a handler and its arguments after the [`Call`].
 macro_rules! slot {
     ($handler:path $(, $given:expr)*) => {
         $crate::spec::Place::Slot(|args, keyspace, reply| {
-            use $crate::call::answer;
-            answer(args, keyspace, reply, |call| $handler(call $(, $given)*));
+            $crate::call::run_handler(args, keyspace, reply, |call| $handler(call $(, $given)*));
         })
     };
 }

@@ -8,8 +8,6 @@ pub mod gathering;
 pub mod packed;
 
 mod algebra;
-mod counts;
-mod error;
 mod operands;
 mod pops;
 mod sets;
@@ -20,11 +18,12 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::keyspace::Keyspace;
 
+use super::bad_argument::BadArgument;
+use super::call::{Outcome, run_or_write_error};
 use super::registry::find;
 use super::row::{Row, commands, tip};
 use super::spec::Place::Slot;
 use algebra::Operator::{Difference, Intersection, Union};
-use error::{CombineError, Outcome, run_or_write_error};
 use operands::Operands;
 
 /// Executes a command on its operands, whether they are in this slot or were gathered.
@@ -118,5 +117,5 @@ fn run_in_slot(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'
 fn run(mut operands: Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
     let command = find(operands.args.get(0)).filter(|found| found.arity_ok(operands.args.len()));
     let combiner = command.and_then(|command| command.row().combiner);
-    combiner.ok_or(CombineError::Malformed)?(&mut operands, reply)
+    combiner.ok_or(BadArgument::Malformed)?(&mut operands, reply)
 }

@@ -106,13 +106,7 @@ fn set_expiry(
     let key = key_at(args, keyspace, 1);
     let conditions = Conditions::parse(args)?;
     let number = integer(args.get(2))?;
-    let now = keyspace.now().0 as i64;
-    let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
-    let base = if matches!(unit, Unit::Seconds | Unit::Millis) { now } else { 0 };
-    let at = number
-        .checked_mul(factor)
-        .and_then(|millis| millis.checked_add(base))
-        .ok_or(BadArgument::ExpireTime(name))?;
+    let at = unit.unix_millis(number, keyspace.now()).ok_or(BadArgument::ExpireTime(name))?;
     Ok(i64::from(expire_at(key, at, conditions, keyspace)))
 }
 

@@ -67,6 +67,16 @@ pub(super) enum Unit {
     UnixMillis,
 }
 
+impl Unit {
+    /// The Unix time in milliseconds that `number` stands for; `None` if it overflows.
+    #[inline]
+    pub(super) fn unix_millis(self, number: i64, now: UnixMillis) -> Option<i64> {
+        let factor = if matches!(self, Self::Seconds | Self::UnixSeconds) { 1000 } else { 1 };
+        let base = if matches!(self, Self::Seconds | Self::Millis) { now.0 as i64 } else { 0 };
+        number.checked_mul(factor)?.checked_add(base)
+    }
+}
+
 /// An expiry option whose number is still unparsed: syntax errors in other options come first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum RawExpiry<'a> {
@@ -148,11 +158,8 @@ pub(super) fn parse_expire_time(
     now: UnixMillis,
     command: &'static str,
 ) -> Result<UnixMillis, BadArgument> {
-    let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
-    let base = if matches!(unit, Unit::Seconds | Unit::Millis) { now.0 as i64 } else { 0 };
     let number = integer(text)?;
-    let at = number.checked_mul(factor).and_then(|millis| millis.checked_add(base));
-    match at {
+    match unit.unix_millis(number, now) {
         Some(at) if number > 0 => Ok(UnixMillis(at as u64)),
         _ => Err(BadArgument::ExpireTime(command)),
     }

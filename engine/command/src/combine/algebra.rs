@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use piccolo_store::collection::{Element, Kind};
 
-use super::error::CombineError;
 use super::operands::Source;
+use crate::bad_argument::BadArgument;
 
 /// A member and its score.
 pub(super) type Member<'a> = (&'a [u8], f64);
@@ -52,7 +52,7 @@ impl<'a> SetOperation<'a> {
         self,
         operator: Operator,
         members_max: usize,
-    ) -> Result<Vec<Member<'a>>, CombineError> {
+    ) -> Result<Vec<Member<'a>>, BadArgument> {
         let mut lengths = self.inputs.iter().map(|input| input.source.len());
         let members_min = match operator {
             Operator::Intersection => None,
@@ -60,7 +60,7 @@ impl<'a> SetOperation<'a> {
             Operator::Difference => lengths.next().map(|first| first.saturating_sub(lengths.sum())),
         };
         if members_min > Some(members_max) {
-            return Err(CombineError::TransferTooLarge);
+            return Err(BadArgument::TransferTooLarge);
         }
         let stop_at = members_max.saturating_add(1);
         let members: Vec<_> = match operator {
@@ -68,7 +68,7 @@ impl<'a> SetOperation<'a> {
             Operator::Union => self.union(stop_at),
             Operator::Difference => self.difference(),
         };
-        if members.len() > members_max { Err(CombineError::TransferTooLarge) } else { Ok(members) }
+        if members.len() > members_max { Err(BadArgument::TransferTooLarge) } else { Ok(members) }
     }
 
     /// Iterates lazily over the smallest source, so the cost is at most that source's length.

@@ -9,10 +9,11 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::{Collection, Kind};
 use piccolo_store::keyspace::{Key, Keyspace};
 
-use super::error::{CombineError, Outcome, run_or_write_error};
 use super::operands::{Operands, SET_KINDS};
 use super::packed::{PackedCollection, TransferSize, pack};
 use crate::arguments::parse_non_negative;
+use crate::bad_argument::BadArgument;
+use crate::call::{Outcome, run_or_write_error};
 use crate::key_spec::KeySpec;
 use crate::spec::{Command, Flags};
 
@@ -103,16 +104,16 @@ fn run(
 ) -> Outcome {
     let name = 2 + 2 * number(args, 1)?.min(args.len());
     if name >= args.len() {
-        return Err(CombineError::Malformed);
+        return Err(BadArgument::Malformed);
     }
     let opened = |index| Ok((args.get(index), PackedCollection::parse(args.get(index + 1))?));
-    let fetched = (2..name).step_by(2).map(opened).collect::<Result<_, CombineError>>()?;
+    let fetched = (2..name).step_by(2).map(opened).collect::<Result<_, BadArgument>>()?;
     let budget = (!stores).then_some(TransferSize::MAX);
     super::run(Operands { args: args.starting_at(name), keyspace, fetched, budget }, reply)
 }
 
-fn number(args: &Args<'_>, index: usize) -> Result<usize, CombineError> {
-    parse_non_negative(args.get(index)).ok_or(CombineError::Malformed)
+fn number(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
+    parse_non_negative(args.get(index)).ok_or(BadArgument::Malformed)
 }
 
 #[cfg(test)]
@@ -190,7 +191,7 @@ mod tests {
             ("sinterstore d a a", 401),
         ] {
             let (outcome, steps) = run_with_budget(line);
-            assert_eq!(outcome, Err(CombineError::TransferTooLarge), "{line}");
+            assert_eq!(outcome, Err(BadArgument::TransferTooLarge), "{line}");
             assert!(steps <= steps_max, "{line}: {steps} steps");
         }
         for line in ["zdiffstore d 2 a z", "zrangestore d z 0 399", "sort a limit 9 400 store d"] {

@@ -7,8 +7,9 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::{Collection, CollectionError, Element, Kind, OwnedCollection};
 use piccolo_store::keyspace::{Key, Keyspace};
 
-use super::error::{CombineError, Outcome};
 use super::packed::{PackedCollection, TransferSize, pack};
+use crate::bad_argument::BadArgument;
+use crate::call::Outcome;
 use crate::key_at;
 
 /// The source types of the sorted set operations. No other type is fetched from another slot.
@@ -80,7 +81,7 @@ impl<'a, 'k> Operands<'a, 'k> {
         reply: &mut Reply<'_>,
     ) -> Outcome {
         if let Some(mut budget) = self.budget {
-            reply.bulk(&pack(result.read(), &mut budget).ok_or(CombineError::TransferTooLarge)?);
+            reply.bulk(&pack(result.read(), &mut budget).ok_or(BadArgument::TransferTooLarge)?);
         } else {
             reply.integer(result.read().len() as i64);
             self.keyspace.store(self.keyspace.key(destination), result)?;

@@ -7,7 +7,7 @@ use piccolo_resp::Reply;
 use piccolo_store::collection::{Collection, Element, Kind, OwnedCollection, PackedElements};
 use piccolo_store::keyspace::Keyspace;
 
-use super::error::CombineError;
+use crate::bad_argument::BadArgument;
 
 /// The size of a transfer between slots, or the budget that is left for one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ impl TransferSize {
     /// The error reply for a command that exceeds the limit.
     pub fn too_large_reply() -> Vec<u8> {
         let mut bytes = Vec::new();
-        Reply::new(&mut bytes, false).error(&CombineError::TransferTooLarge.to_string());
+        Reply::new(&mut bytes, false).error(&BadArgument::TransferTooLarge.to_string());
         bytes
     }
 }
@@ -61,13 +61,13 @@ pub(super) struct PackedCollection<'a> {
 }
 
 impl<'a> PackedCollection<'a> {
-    pub(super) fn parse(packed: &'a [u8]) -> Result<Self, CombineError> {
-        let (kind, rest) = packed.split_first().ok_or(CombineError::Malformed)?;
-        let kind = Kind::of_number(*kind).ok_or(CombineError::Malformed)?;
+    pub(super) fn parse(packed: &'a [u8]) -> Result<Self, BadArgument> {
+        let (kind, rest) = packed.split_first().ok_or(BadArgument::Malformed)?;
+        let kind = Kind::of_number(*kind).ok_or(BadArgument::Malformed)?;
         let (mut rest, mut elements) = (PackedElements(rest), Vec::new());
         while !rest.0.is_empty() {
             let element = rest.next().filter(|element| !element.score().is_nan());
-            elements.push(element.ok_or(CombineError::Malformed)?);
+            elements.push(element.ok_or(BadArgument::Malformed)?);
         }
         Ok(Self { kind, elements, by_name: OnceCell::new() })
     }

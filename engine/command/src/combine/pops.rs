@@ -4,9 +4,9 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::Keyspace;
 
-use super::counts::parse_positive;
-use super::error::{CombineError, Outcome, SYNTAX, run_or_write_error};
-use crate::arguments::{End, is_keyword, match_keyword};
+use crate::arguments::{End, is_keyword, match_keyword, parse_positive};
+use crate::bad_argument::BadArgument;
+use crate::call::{Outcome, run_or_write_error};
 use crate::collections::common;
 use crate::collections::reply_format::ReplyFormat;
 use crate::key_at;
@@ -27,9 +27,9 @@ fn pop_first(
     reply: &mut Reply<'_>,
 ) -> Outcome {
     parse_positive(args.get(1), "numkeys")?;
-    let keys = keys_after_count(args, 1).ok_or(SYNTAX)?;
+    let keys = keys_after_count(args, 1).ok_or(BadArgument::Syntax)?;
     let mut options = args.iter().skip(keys.end);
-    let end = options.next().ok_or(SYNTAX)?;
+    let end = options.next().ok_or(BadArgument::Syntax)?;
     let (end, format) = match kind {
         Kind::List => (End::of_list(end)?, ReplyFormat::NAMES),
         _ => (
@@ -53,11 +53,11 @@ fn pop_first(
 }
 
 /// `[COUNT count]`
-fn count<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<usize, CombineError> {
+fn count<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<usize, BadArgument> {
     let Some(option) = words.next() else { return Ok(1) };
     let count = parse_positive(
-        words.next().filter(|_| is_keyword(option, "count")).ok_or(SYNTAX)?,
+        words.next().filter(|_| is_keyword(option, "count")).ok_or(BadArgument::Syntax)?,
         "count",
     )?;
-    if words.next().is_some() { Err(SYNTAX) } else { Ok(count) }
+    if words.next().is_some() { Err(BadArgument::Syntax) } else { Ok(count) }
 }

@@ -4,9 +4,10 @@ use piccolo_resp::{Reply, number};
 use piccolo_store::collection::{Element, Kind};
 
 use super::algebra::{Operator, SetOperation};
-use super::counts::{limit, parse_positive};
-use super::error::{CombineError, Outcome};
 use super::operands::Operands;
+use crate::arguments::{limit, parse_positive};
+use crate::bad_argument::BadArgument;
+use crate::call::Outcome;
 use crate::collections::reply_format::ReplyFormat;
 use crate::collections::sets::INTSET_ENTRIES_MAX;
 use crate::key_spec::keys_after_count;
@@ -22,8 +23,7 @@ pub(super) fn write_result(
     if members.len() <= INTSET_ENTRIES_MAX {
         members.sort_by_cached_key(|(name, _)| number::parse_i64(name));
     }
-    Ok(ReplyFormat::SET
-        .write(members.iter().map(|(name, _)| Element { name, value: b"" }), reply)?)
+    ReplyFormat::SET.write(members.iter().map(|(name, _)| Element { name, value: b"" }), reply)
 }
 
 /// `destination key [key ...]`
@@ -47,7 +47,7 @@ pub(super) fn store(
 pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
     let args = operands.args;
     parse_positive(args.get(1), "numkeys")?;
-    let keys = keys_after_count(&args, 1).ok_or(CombineError::TooFewKeys)?;
+    let keys = keys_after_count(&args, 1).ok_or(BadArgument::TooFewKeys)?;
     let limit = limit(args.iter().skip(keys.end))?;
     let (sources, _) = operands.sources(keys, &[Kind::Set])?;
     reply.integer(SetOperation::new(sources).intersection().take(limit).count() as i64);

@@ -10,10 +10,10 @@ use piccolo_schema::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_store::collection::{Collection, Element, Kind};
 use piccolo_store::keyspace::Keyspace;
 
-use super::error::{CombineError, Outcome, SYNTAX};
 use super::operands::Operands;
 use crate::arguments::is_keyword;
-use crate::bad_argument::integer;
+use crate::bad_argument::{BadArgument, integer};
+use crate::call::Outcome;
 use crate::collections::reply_format::count_fitting;
 use crate::collections::score;
 
@@ -53,7 +53,7 @@ pub(super) fn sort(
     if options.limit_range(source.len()).len().saturating_mul(options.output_patterns().len())
         > stored_max
     {
-        return Err(CombineError::TransferTooLarge);
+        return Err(BadArgument::TransferTooLarge);
     }
     options.adjust_for_set(source.kind(), reply.is_for_script());
     // Copy the elements: looking up another key may delete it as expired, which moves this entry.
@@ -69,7 +69,7 @@ pub(super) fn sort(
         get.prepare(elements.iter().copied(), slot, keyspace)?;
         bytes += elements.iter().map(|it| reply_bytes(get.find(it, keyspace))).sum::<usize>();
         if bytes > FOUND_BYTES_MAX {
-            return Err(CombineError::GetResultTooLarge);
+            return Err(BadArgument::GetResultTooLarge);
         }
     }
     let (gets, keyspace) = (options.output_patterns(), &*keyspace);
@@ -109,10 +109,10 @@ impl<'a> Options<'a> {
         destination: None,
     };
 
-    fn parse(args: &Args<'a>, may_store: bool) -> Result<Self, CombineError> {
+    fn parse(args: &Args<'a>, may_store: bool) -> Result<Self, BadArgument> {
         let (mut options, mut words) = (Self::NONE, args.iter().skip(2));
         while let Some(option) = words.next() {
-            let mut next = || words.next().ok_or(SYNTAX);
+            let mut next = || words.next().ok_or(BadArgument::Syntax);
             if is_keyword(option, "asc") || is_keyword(option, "desc") {
                 options.is_descending = is_keyword(option, "desc");
             } else if is_keyword(option, "alpha") {
@@ -129,7 +129,7 @@ impl<'a> Options<'a> {
             } else if is_keyword(option, "store") && may_store {
                 options.destination = Some(next()?);
             } else {
-                return Err(SYNTAX);
+                return Err(BadArgument::Syntax);
             }
         }
         Ok(options)
@@ -172,9 +172,9 @@ impl<'a> Options<'a> {
         elements: &[&'e [u8]],
         by: Pattern<'_>,
         keyspace: &Keyspace<'_>,
-    ) -> Result<Vec<&'e [u8]>, CombineError> {
+    ) -> Result<Vec<&'e [u8]>, BadArgument> {
         let keyed = elements.iter().map(|it| Ok((self.sort_key(it, by.find(it, keyspace))?, *it)));
-        let mut keyed = keyed.collect::<Result<Vec<_>, CombineError>>()?;
+        let mut keyed = keyed.collect::<Result<Vec<_>, BadArgument>>()?;
         keyed.sort_by(|(one, _), (other, _)| {
             let order = one.partial_cmp(other).unwrap_or(Ordering::Equal);
             if self.is_descending { order.reverse() } else { order }
@@ -186,12 +186,12 @@ impl<'a> Options<'a> {
         &self,
         element: &'v [u8],
         value: Option<&'v [u8]>,
-    ) -> Result<SortKey<'v>, CombineError> {
+    ) -> Result<SortKey<'v>, BadArgument> {
         let number = match value {
             _ if self.is_alpha => return Ok(SortKey::Text(value)),
             None | Some([]) => 0.0,
             Some(text) => {
-                score::parse(text.trim_ascii_start()).ok_or(CombineError::ScoreNotADouble)?
+                score::parse(text.trim_ascii_start()).ok_or(BadArgument::ScoreNotADouble)?
             }
         };
         Ok(SortKey::Number(number, element))
@@ -229,10 +229,10 @@ impl<'a> Pattern<'a> {
         elements: impl Iterator<Item = &'e [u8]>,
         slot: Slot,
         keyspace: &mut Keyspace<'_>,
-    ) -> Result<(), CombineError> {
+    ) -> Result<(), BadArgument> {
         let database = keyspace.database();
         let check =
-            |key: &[u8]| (database.home(key) == slot).then_some(()).ok_or(CombineError::Pattern);
+            |key: &[u8]| (database.home(key) == slot).then_some(()).ok_or(BadArgument::Pattern);
         // Reject a pattern without the hash tag even if there are no elements.
         self.key(b"*").map_or(Ok(()), |key| check(&key))?;
         for key in elements.filter_map(|element| self.key(element)) {

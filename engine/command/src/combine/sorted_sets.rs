@@ -9,11 +9,10 @@ use piccolo_store::keyspace::Keyspace;
 
 use super::algebra::Aggregate::{Max, Min, Sum};
 use super::algebra::{Member, Operator, SetOperation};
-use super::counts::limit;
-use super::error::{CombineError, Outcome, SYNTAX};
 use super::operands::{Operands, SET_KINDS, Source};
-use crate::arguments::{is_keyword, match_keyword};
-use crate::bad_argument::integer;
+use crate::arguments::{is_keyword, limit, match_keyword};
+use crate::bad_argument::{BadArgument, integer};
+use crate::call::Outcome;
 use crate::collections::reply_format::ReplyFormat;
 use crate::collections::score;
 use crate::collections::zrange::RangeQuery;
@@ -32,7 +31,7 @@ pub(super) fn write_result(
     let members = combine(operator, sources, options, Some(&mut format), usize::MAX)?;
     let packed: Vec<_> =
         members.into_iter().map(|(name, score)| (name, score.to_be_bytes())).collect();
-    Ok(format.write(packed.iter().map(|(name, value)| Element { name, value }), reply)?)
+    format.write(packed.iter().map(|(name, value)| Element { name, value }), reply)
 }
 
 /// `destination numkeys key [key ...] [options]`
@@ -68,7 +67,7 @@ pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>
     let (source, keyspace) = operands.local_source(2, &[Kind::SortedSet])?;
     let ranks = query.ranks(source);
     if ranks.len() > members_max {
-        return Err(CombineError::TransferTooLarge);
+        return Err(BadArgument::TransferTooLarge);
     }
     let range = source.range(ranks);
     let result = build_sorted_set(range.map(|element| (element.name, element.score())), keyspace);
@@ -76,11 +75,11 @@ pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>
 }
 
 /// The argument indices of the keys that follow `numkeys` at `index`.
-fn keys(args: &Args<'_>, index: usize) -> Result<Range<usize>, CombineError> {
+fn keys(args: &Args<'_>, index: usize) -> Result<Range<usize>, BadArgument> {
     if integer(args.get(index))? < 1 {
-        return Err(CombineError::NoKeys(String::from_utf8_lossy(args.get(0)).to_lowercase()));
+        return Err(BadArgument::NoKeys(String::from_utf8_lossy(args.get(0)).to_lowercase()));
     }
-    keys_after_count(args, index).ok_or(SYNTAX)
+    keys_after_count(args, index).ok_or(BadArgument::Syntax)
 }
 
 /// Parses `[WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]` and returns the sorted
@@ -91,23 +90,23 @@ fn combine<'a, 'w>(
     mut options: impl ExactSizeIterator<Item = &'w [u8]>,
     mut format: Option<&mut ReplyFormat>,
     members_max: usize,
-) -> Result<Vec<Member<'a>>, CombineError> {
+) -> Result<Vec<Member<'a>>, BadArgument> {
     let (mut operation, aggregates) =
         (SetOperation::new(sources), operator != Operator::Difference);
     while let Some(option) = options.next() {
         if aggregates && is_keyword(option, "weights") && options.len() >= operation.inputs.len() {
             for (input, word) in operation.inputs.iter_mut().zip(&mut options) {
-                input.weight = score::parse(word).ok_or(CombineError::Weight)?;
+                input.weight = score::parse(word).ok_or(BadArgument::Weight)?;
             }
         } else if aggregates && is_keyword(option, "aggregate") {
-            let word = options.next().ok_or(SYNTAX)?;
+            let word = options.next().ok_or(BadArgument::Syntax)?;
             operation.aggregate = match_keyword(word, [("sum", Sum), ("min", Min), ("max", Max)])?;
         } else if is_keyword(option, "withscores")
             && let Some(format) = &mut format
         {
             **format = ReplyFormat::SCORED;
         } else {
-            return Err(SYNTAX);
+            return Err(BadArgument::Syntax);
         }
     }
     let mut members = operation.members(operator, members_max)?;
