@@ -106,9 +106,9 @@ impl Execution<'_> {
         match self.oom_error.filter(|_| any_command(kind, self.body, Command::needs_memory)) {
             Some(text) => reply.error(&execabort_error(text)),
             None if has_script(self.body, self.spans) => {
-                self.scripts.begin(keyspace);
+                self.scripts.execution.begin(keyspace);
                 self.run_transaction(keyspace, reply);
-                self.scripts.finish(keyspace);
+                self.scripts.execution.finish(keyspace);
             }
             None => self.run_transaction(keyspace, reply),
         }
@@ -128,7 +128,7 @@ impl Execution<'_> {
             if end <= at {
                 return reply.error("ERR malformed transaction");
             }
-            if self.scripts.is_aborted() {
+            if self.scripts.execution.is_aborted {
                 let error = String::from_utf8_lossy(replies[start + 1..].trim_ascii_end());
                 return reply.error(&execabort_error(&error));
             }

@@ -4,6 +4,7 @@
 
 pub mod cache;
 mod calls;
+mod execution;
 pub mod gauges;
 pub(crate) mod info;
 pub mod timer;
@@ -12,20 +13,22 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_script::{Input, Machine};
+use piccolo_store::keyspace::Keyspace;
+use piccolo_text::log_limiter::LogLimiter;
 
 use super::time::TimeSource;
-use crate::script::gauges::ScriptGauges;
 use cache::{ScriptCache, ScriptSha};
-pub use calls::ScriptLimits;
 use calls::{Buffers, KEPT_BYTES, KILLED, ScriptHost, ScriptRun};
-use piccolo_resp::{Args, Reply, number};
-use piccolo_store::keyspace::{Keyspace, UndoLog};
-use piccolo_text::log_limiter::LogLimiter;
+use execution::ScriptExecution;
+use gauges::ScriptGauges;
 use timer::Timer;
+
+pub use calls::ScriptLimits;
 
 const SCRIPTS_DISABLED: &str =
     "ERR scripts are turned off: a node was started with --script-time-max 0";
@@ -39,19 +42,12 @@ pub struct Scripts {
     pub time: TimeSource,
     /// The reply to LASTSAVE. The shard updates it 20 times a second.
     pub last_save: u64,
-    /// Whether a script has run in this execution.
-    has_run: bool,
-    /// Whether a script of this execution was aborted.
-    is_aborted: bool,
-    /// Kept between executions to reuse its allocation.
-    spare_undo_log: Option<Box<UndoLog>>,
+    pub(super) execution: ScriptExecution,
     /// Seeds random choices, and is incremented for each. Its start value differs between shards.
     pub(super) random_counter: u64,
     /// The Lua VM, created for the first script.
     machine: Option<Machine>,
     gauges: Arc<ScriptGauges>,
-    /// The slot's size before the first write of a script in this execution.
-    bytes_before: Option<usize>,
     /// The warning to log for the last script that was aborted after it had written.
     abort_warning: Option<String>,
     warnings: LogLimiter,
@@ -104,30 +100,12 @@ impl Scripts {
     /// Advances `now` to the time that TIME has seen, so that the next execution is not behind it.
     #[inline]
     pub fn end_execution(&mut self, now: &mut UnixMillis) -> Duration {
-        if !self.has_run {
+        if !self.execution.has_run {
             return Duration::ZERO;
         }
-        (self.has_run, self.bytes_before) = (false, None);
+        self.execution.has_run = false;
         *now = self.time.take_reached_time().max(*now);
         self.timer.restart()
-    }
-
-    /// Call before the first command of a transaction that has a script.
-    pub(crate) fn begin(&mut self, keyspace: &mut Keyspace<'_>) {
-        keyspace.begin_undo_log(self.spare_undo_log.take());
-    }
-
-    /// Whether a script was aborted since [`Self::begin`]: nothing more should be executed.
-    pub(crate) fn is_aborted(&self) -> bool {
-        self.is_aborted
-    }
-
-    /// Rolls back everything since [`Self::begin`] if a script was aborted; otherwise keeps it.
-    pub(crate) fn finish(&mut self, keyspace: &mut Keyspace<'_>) {
-        if std::mem::take(&mut self.is_aborted) {
-            keyspace.undo();
-        }
-        self.spare_undo_log = keyspace.end_undo_log();
     }
 
     /// Runs the script `text` with the keys and arguments of an EVAL, and writes the reply. A trial
@@ -142,16 +120,16 @@ impl Scripts {
     ) -> Option<Slot> {
         let (database, is_in_transaction) = (keyspace.database(), keyspace.has_undo_log());
         if !is_in_transaction {
-            self.begin(keyspace);
+            self.execution.begin(keyspace);
         }
-        self.has_run = true;
+        self.execution.has_run = true;
         self.gauges.set_running(true);
         let outcome = self.write_reply(text, args, limits, keyspace, reply.resp3());
         self.gauges.set_running(false);
         self.gauges.set_bytes(self.machine.as_ref().map_or(0, Machine::bytes));
         keyspace.select(database);
         if !is_in_transaction {
-            self.finish(keyspace);
+            self.execution.finish(keyspace);
         }
         match &outcome {
             Ok(None) => reply.raw(&self.reply),
@@ -173,7 +151,7 @@ impl Scripts {
         resp3: bool,
     ) -> Result<Option<Slot>, String> {
         let Self {
-            timer, time, random_counter, machine, gauges, buffers, bytes_before, reply, ..
+            timer, time, random_counter, machine, gauges, buffers, execution, reply, ..
         } = self;
         let keys = declared_keys(args.get(2), args.len())?;
         let script = get_or_start_machine(machine, random_counter, timer)?.load(text)?;
@@ -189,7 +167,7 @@ impl Scripts {
             last_save: self.last_save,
             random_counter,
             gauges,
-            bytes_before,
+            bytes_before: &mut execution.bytes_before,
             has_written: false,
             has_hit_limit: false,
             exceeded: None,
@@ -198,13 +176,13 @@ impl Scripts {
         };
         let was_stopped =
             script.run(input, &mut ScriptHost { script_run: &mut script_run, buffers }, reply);
-        self.is_aborted = was_stopped || script_run.has_failed_at_limit(reply);
+        execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply);
         let ScriptRun { has_written, first_key_slot, .. } = script_run;
-        if has_written && !self.is_aborted && !gauges.commit() {
-            self.is_aborted = true;
+        if has_written && !execution.is_aborted && !gauges.commit() {
+            execution.is_aborted = true;
             return Err(KILLED.to_owned());
         }
-        if has_written && self.is_aborted && !gauges.is_killed() {
+        if has_written && execution.is_aborted && !gauges.is_killed() {
             self.abort_warning = Some(abort_warning_text(text, keyspace.database()));
         }
         Ok(first_key_slot)

@@ -1,0 +1,31 @@
+//! The state that the scripts of one execution share: one EVAL, or all scripts of a transaction.
+
+use piccolo_store::keyspace::{Keyspace, UndoLog};
+
+#[derive(Debug, Default)]
+pub(crate) struct ScriptExecution {
+    /// Whether a script has run.
+    pub(super) has_run: bool,
+    /// Whether a script was aborted since [`Self::begin`]: nothing more should be executed.
+    pub(crate) is_aborted: bool,
+    /// The slot's size before the first write of a script.
+    pub(super) bytes_before: Option<usize>,
+    /// Kept between executions to reuse its allocation.
+    spare_undo_log: Option<Box<UndoLog>>,
+}
+
+impl ScriptExecution {
+    /// Call before a script, or before the first command of a transaction that has a script.
+    pub(crate) fn begin(&mut self, keyspace: &mut Keyspace<'_>) {
+        keyspace.begin_undo_log(self.spare_undo_log.take());
+    }
+
+    /// Rolls back everything since [`Self::begin`] if a script was aborted; otherwise keeps it.
+    pub(crate) fn finish(&mut self, keyspace: &mut Keyspace<'_>) {
+        if std::mem::take(&mut self.is_aborted) {
+            keyspace.undo();
+        }
+        self.spare_undo_log = keyspace.end_undo_log();
+        self.bytes_before = None;
+    }
+}
