@@ -127,14 +127,11 @@ fn stream_keys(args: &Args<'_>) -> Option<Range<usize>> {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_resp::{Limits, Parser};
-
     use super::*;
+    use crate::tests::fixture::with_args;
 
     fn keys(spec: KeySpec, line: &str) -> Vec<usize> {
-        let (line, mut spans) = (format!("{line}\n").into_bytes(), Vec::new());
-        Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
-        spec.key_indices(&Args::new(&line, &spans)).collect()
+        with_args(format!("{line}\n").as_bytes(), |args| spec.key_indices(args).collect())
     }
 
     #[test]

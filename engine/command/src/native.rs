@@ -283,68 +283,45 @@ fn write_number(
 
 #[cfg(test)]
 mod tests {
-    use piccolo_resp::parse::{Limits, Parsed, Parser};
-    use piccolo_schema::ids::{ClusterId, Term, Version};
+    use piccolo_schema::ids::Version;
     use piccolo_schema::kv::Set;
-    use piccolo_store::{KeyHasher, Tables};
 
     use super::*;
-    use crate::find_internal;
-    use crate::spec::Place;
+    use crate::tests::fixture::{self, Slot, with_args};
 
-    struct Slot {
-        table: Tables,
-        seq: u64,
-        now: u64,
+    fn slot() -> Slot {
+        Slot { now: UnixMillis(1000), version: Version::ZERO, ..fixture::slot() }
     }
 
     impl Slot {
-        fn new() -> Self {
-            Self { table: Tables::default(), seq: 0, now: 1000 }
-        }
-
-        fn run(&mut self, op: Op<'_>) -> String {
+        fn run_op(&mut self, op: Op<'_>) -> String {
             let mut body = Vec::new();
-            let (name, _) = write_command(b"k", &op, b"", &mut body).unwrap();
-            let mut spans = Vec::new();
-            let parsed = Parser::new(Limits::default()).next(&body, 0, &mut spans);
-            assert!(matches!(parsed, Ok(Parsed::Command { end, .. }) if end == body.len()));
-            let args = Args::new(&body, &spans);
-            let command = find_internal(name.as_bytes()).unwrap();
-            assert!(command.arity_ok(args.len()));
-            let Place::Slot(handler) = command.place else { panic!("a slot") };
-            self.seq += 1;
-            let version = Version { term: Term(0), seq: self.seq };
-            let hasher = KeyHasher::new(ClusterId(1));
-            let now = UnixMillis(self.now);
-            let mut keyspace = Keyspace::new(&mut self.table, hasher, now, version, None);
-            let mut out = Vec::new();
-            handler(&args, &mut keyspace, &mut Reply::new(&mut out, false));
-            String::from_utf8(out).unwrap().replace("\r\n", " ").trim_end().to_owned()
+            write_command(b"k", &op, b"", &mut body).unwrap();
+            with_args(&body, |args| self.execute(args))
         }
 
         fn set(&mut self, value: &str, condition: Condition, expiry: Expiry) -> String {
             let value = Value::Here(value.as_bytes());
-            self.run(Op::Set(Set { value, condition, expiry, meta: b"m" }))
+            self.run_op(Op::Set(Set { value, condition, expiry, meta: b"m" }))
         }
     }
 
     #[test]
     fn get_returns_the_whole_entry_or_only_its_head() {
-        let mut slot = Slot::new();
-        assert_eq!(slot.run(Op::Get(GetKind::Whole)), "$-1");
+        let mut slot = slot();
+        assert_eq!(slot.run_op(Op::Get(GetKind::Whole)), "$-1");
         assert_eq!(slot.set("abc", Condition::Always, Expiry::InMs(500)), "*2 :2 :1");
-        assert_eq!(slot.run(Op::Get(GetKind::Whole)), "*5 :2 :1500 $1 m :3 $3 abc");
-        assert_eq!(slot.run(Op::Get(GetKind::Head)), "*5 :2 :1500 $1 m :3 $-1");
-        assert_eq!(slot.run(Op::Get(GetKind::UpTo(2))), "*5 :2 :1500 $1 m :3 $-1");
-        assert_eq!(slot.run(Op::Get(GetKind::UpTo(3))), "*5 :2 :1500 $1 m :3 $3 abc");
-        slot.now = 1500;
-        assert_eq!(slot.run(Op::Get(GetKind::Whole)), "$-1");
+        assert_eq!(slot.run_op(Op::Get(GetKind::Whole)), "*5 :2 :1500 $1 m :3 $3 abc");
+        assert_eq!(slot.run_op(Op::Get(GetKind::Head)), "*5 :2 :1500 $1 m :3 $-1");
+        assert_eq!(slot.run_op(Op::Get(GetKind::UpTo(2))), "*5 :2 :1500 $1 m :3 $-1");
+        assert_eq!(slot.run_op(Op::Get(GetKind::UpTo(3))), "*5 :2 :1500 $1 m :3 $3 abc");
+        slot.now.0 = 1500;
+        assert_eq!(slot.run_op(Op::Get(GetKind::Whole)), "$-1");
     }
 
     #[test]
     fn set_with_an_unmet_condition_returns_the_current_version() {
-        let mut slot = Slot::new();
+        let mut slot = slot();
         assert_eq!(slot.set("a", Condition::Present, Expiry::Never), ":0");
         assert_eq!(slot.set("a", Condition::Version(1), Expiry::Never), ":0");
         assert_eq!(slot.set("a", Condition::Absent, Expiry::Never), "*2 :3 :1");
@@ -353,50 +330,50 @@ mod tests {
         assert_eq!(slot.set("b", Condition::Version(3), Expiry::Never), "*2 :6 :0");
         assert_eq!(slot.set("c", Condition::Present, Expiry::AtMs(5000)), "*2 :7 :0");
         assert_eq!(slot.set("d", Condition::Always, Expiry::Keep), "*2 :8 :0");
-        assert_eq!(slot.run(Op::Get(GetKind::Head)), "*5 :8 :5000 $1 m :1 $-1");
+        assert_eq!(slot.run_op(Op::Get(GetKind::Head)), "*5 :8 :5000 $1 m :1 $-1");
         let error = slot.set("d", Condition::Always, Expiry::InMs(u64::MAX));
         assert_eq!(error, "-ERR invalid expire time in 'set' command");
         // An expiry in the past: as if the key had been written and had expired.
         assert_eq!(slot.set("e", Condition::Always, Expiry::AtMs(1)), "*2 :11 :0");
-        assert_eq!(slot.run(Op::Get(GetKind::Whole)), "$-1");
+        assert_eq!(slot.run_op(Op::Get(GetKind::Whole)), "$-1");
     }
 
     #[test]
     fn delete_returns_the_deleted_version() {
-        let mut slot = Slot::new();
-        assert_eq!(slot.run(Op::Delete(Condition::Always)), "$-1");
-        assert_eq!(slot.run(Op::Delete(Condition::Version(9))), ":0");
+        let mut slot = slot();
+        assert_eq!(slot.run_op(Op::Delete(Condition::Always)), "$-1");
+        assert_eq!(slot.run_op(Op::Delete(Condition::Version(9))), ":0");
         slot.set("a", Condition::Always, Expiry::Never);
-        assert_eq!(slot.run(Op::Delete(Condition::Version(9))), ":3");
-        assert_eq!(slot.run(Op::Delete(Condition::Version(3))), "*2 :3 :0");
-        assert_eq!(slot.run(Op::Delete(Condition::Present)), ":0");
+        assert_eq!(slot.run_op(Op::Delete(Condition::Version(9))), ":3");
+        assert_eq!(slot.run_op(Op::Delete(Condition::Version(3))), "*2 :3 :0");
+        assert_eq!(slot.run_op(Op::Delete(Condition::Present)), ":0");
     }
 
     #[test]
     fn incr_and_append_return_the_version_and_keep_expiry_and_metadata() {
-        let mut slot = Slot::new();
-        assert_eq!(slot.run(Op::Increment(-5)), "*2 :-5 :1");
+        let mut slot = slot();
+        assert_eq!(slot.run_op(Op::Increment(-5)), "*2 :-5 :1");
         assert_eq!(slot.set("7", Condition::Always, Expiry::AtMs(9000)), "*2 :2 :0");
-        assert_eq!(slot.run(Op::Increment(3)), "*2 :10 :3");
-        assert_eq!(slot.run(Op::Append(b"x")), "*2 :3 :4");
-        assert_eq!(slot.run(Op::Append(b"")), "*2 :3 :4");
-        assert_eq!(slot.run(Op::Get(GetKind::Whole)), "*5 :4 :9000 $1 m :3 $3 10x");
-        let error = slot.run(Op::Increment(1));
+        assert_eq!(slot.run_op(Op::Increment(3)), "*2 :10 :3");
+        assert_eq!(slot.run_op(Op::Append(b"x")), "*2 :3 :4");
+        assert_eq!(slot.run_op(Op::Append(b"")), "*2 :3 :4");
+        assert_eq!(slot.run_op(Op::Get(GetKind::Whole)), "*5 :4 :9000 $1 m :3 $3 10x");
+        let error = slot.run_op(Op::Increment(1));
         assert_eq!(error, "-ERR value is not an integer or out of range");
     }
 
     #[test]
     fn an_expiry_changes_nothing_else() {
-        let mut slot = Slot::new();
+        let mut slot = slot();
         let expire = |expiry, condition| Op::Expire { expiry, condition };
-        assert_eq!(slot.run(expire(Expiry::Never, Condition::Always)), "$-1");
+        assert_eq!(slot.run_op(expire(Expiry::Never, Condition::Always)), "$-1");
         slot.set("a", Condition::Always, Expiry::Never);
-        assert_eq!(slot.run(expire(Expiry::InMs(10), Condition::Version(1))), ":2");
-        assert_eq!(slot.run(expire(Expiry::InMs(10), Condition::Version(2))), "*2 :4 :0");
-        assert_eq!(slot.run(expire(Expiry::Keep, Condition::Always)), "*2 :4 :0");
-        assert_eq!(slot.run(Op::Get(GetKind::Whole)), "*5 :4 :1010 $1 m :1 $1 a");
-        assert_eq!(slot.run(expire(Expiry::Never, Condition::Present)), "*2 :7 :0");
-        assert_eq!(slot.run(expire(Expiry::AtMs(1), Condition::Present)), "*2 :8 :0");
-        assert_eq!(slot.run(Op::Get(GetKind::Whole)), "$-1");
+        assert_eq!(slot.run_op(expire(Expiry::InMs(10), Condition::Version(1))), ":2");
+        assert_eq!(slot.run_op(expire(Expiry::InMs(10), Condition::Version(2))), "*2 :4 :0");
+        assert_eq!(slot.run_op(expire(Expiry::Keep, Condition::Always)), "*2 :4 :0");
+        assert_eq!(slot.run_op(Op::Get(GetKind::Whole)), "*5 :4 :1010 $1 m :1 $1 a");
+        assert_eq!(slot.run_op(expire(Expiry::Never, Condition::Present)), "*2 :7 :0");
+        assert_eq!(slot.run_op(expire(Expiry::AtMs(1), Condition::Present)), "*2 :8 :0");
+        assert_eq!(slot.run_op(Op::Get(GetKind::Whole)), "$-1");
     }
 }

@@ -225,10 +225,8 @@ const fn ascii_lowercase_u64(word: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_resp::Span;
-    use piccolo_resp::parse::{Limits, Parsed, Parser};
-
     use super::*;
+    use crate::tests::fixture::with_args;
 
     #[test]
     fn every_command_is_found_by_its_own_name_only_ignoring_case() {
@@ -258,10 +256,7 @@ mod tests {
     }
 
     fn resolve_error(line: &[u8]) -> String {
-        let mut spans: Vec<Span> = Vec::new();
-        let parsed = Parser::new(Limits::default()).next(line, 0, &mut spans);
-        assert!(matches!(parsed, Ok(Parsed::Command { .. })));
-        resolve(&Args::new(line, &spans)).unwrap_err().to_string()
+        with_args(line, resolve).unwrap_err().to_string()
     }
 
     #[test]
@@ -292,8 +287,6 @@ mod tests {
             resolve_error(&del_command(KEY_BYTES_MAX + 1)),
             "ERR key of 65537 bytes exceeds the limit of 65536"
         );
-        let (bytes, mut spans) = (del_command(KEY_BYTES_MAX), Vec::new());
-        Parser::new(Limits::default()).next(&bytes, 0, &mut spans).unwrap();
-        assert!(resolve(&Args::new(&bytes, &spans)).is_ok());
+        assert!(with_args(&del_command(KEY_BYTES_MAX), resolve).is_ok());
     }
 }

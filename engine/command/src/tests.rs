@@ -1,6 +1,6 @@
 //! Tests of the commands on one slot, with a clock that the test advances.
 
-mod fixture;
+pub(crate) mod fixture;
 mod growth;
 mod stream_costs;
 mod undo;

@@ -118,32 +118,18 @@ fn number(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_resp::{Limits, Parser};
-    use piccolo_schema::ids::{ClusterId, Version};
-    use piccolo_schema::time::UnixMillis;
-    use piccolo_store::collection::Editor;
     use piccolo_store::collection::steps::steps_of;
-    use piccolo_store::{KeyHasher, Tables};
 
     use super::*;
-    use crate::spec::Handler;
-
-    fn run_line(tables: &mut Tables, handler: Handler, line: &str) -> String {
-        let (line, mut spans, mut out) = (format!("{line}\n").into_bytes(), Vec::new(), Vec::new());
-        Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
-        let (hasher, version) = (KeyHasher::new(ClusterId(7)), Version::unpacked(1 << 40));
-        let keyspace = &mut Keyspace::new(tables, hasher, UnixMillis(1), version, None);
-        handler(&Args::new(&line, &spans), keyspace, &mut Reply::new(&mut out, false));
-        String::from_utf8(out).unwrap()
-    }
+    use crate::tests::fixture::{slot, with_args};
 
     #[test]
     fn gather_get_returns_a_collection_only_within_both_limits() {
-        let (tables, packed) = (&mut Tables::new(), "\x03\x02a\x02b");
-        assert_eq!(run_line(tables, put, &format!("put k {packed}")), ":2\r\n");
-        assert!(run_line(tables, get, "get 2 2 k").ends_with(&format!("{packed}\r\n")));
-        for line in ["get 1 2 k", "get 2 1 k", "get 3 99 k k"] {
-            assert!(run_line(tables, get, line).starts_with(':'), "{line}");
+        let (mut slot, packed) = (slot(), "\x03\x02a\x02b");
+        assert_eq!(slot.run(&format!("GATHER.PUT k {packed}")), ":2");
+        assert!(slot.run("GATHER.GET 2 2 k").ends_with(packed));
+        for line in ["GATHER.GET 1 2 k", "GATHER.GET 2 1 k", "GATHER.GET 3 99 k k"] {
+            assert!(slot.run(line).starts_with(':'), "{line}");
         }
     }
 
@@ -153,33 +139,29 @@ mod tests {
         let commands = ["0 get a", "0 zrangestore a", "0 lmpop 1 a left"];
         let packed_sources = ["1 a x sinter a", "1 a \x03\x08a sinter a"];
         for line in [&counts[..], &commands, &packed_sources].concat() {
-            let reply = run_line(&mut Tables::new(), store, &format!("store {line}"));
-            assert_eq!(reply, "-ERR malformed request\r\n", "{line}");
+            let reply = slot().run(&format!("GATHER.STORE {line}"));
+            assert_eq!(reply, "-ERR malformed request", "{line}");
         }
     }
 
     #[test]
     fn a_result_too_large_to_transfer_is_refused_before_it_is_built() {
-        let tables = &mut Tables::new();
+        let mut slot = slot();
+        for number in 0..600 {
+            slot.assert_replies(&[
+                (&format!("SADD a {number}"), ":1"),
+                (&format!("ZADD z 1 {}", 100 + number), ":1"),
+            ]);
+        }
+        let budget = Some(TransferSize { elements: 400, ..TransferSize::MAX });
         let mut run_with_budget = |line: &str| {
-            let (line, mut spans, mut out) = (format!("{line}\n").into_bytes(), Vec::new(), vec![]);
-            Parser::new(Limits::default()).next(&line, 0, &mut spans).unwrap();
-            let hasher = KeyHasher::new(ClusterId(7));
-            let keyspace = &mut Keyspace::new(tables, hasher, UnixMillis(1), Version::ZERO, None);
-            for (key, kind, first) in [(b"a", Kind::Set, 0), (b"z", Kind::SortedSet, 100)] {
-                let fill = |editor: &mut Editor<'_>| {
-                    for name in (first..first + 600).map(|number: u32| number.to_string()) {
-                        match kind {
-                            Kind::Set => _ = editor.add(name.as_bytes()),
-                            _ => _ = editor.set_score(name.as_bytes(), 1.0),
-                        }
-                    }
-                };
-                keyspace.replace(keyspace.key(key), kind, fill).unwrap();
-            }
-            let budget = Some(TransferSize { elements: 400, ..TransferSize::MAX });
-            let operands = Operands { budget, ..Operands::new(Args::new(&line, &spans), keyspace) };
-            steps_of(|| crate::combine::run(operands, &mut Reply::new(&mut out, false)))
+            with_args(format!("{line}\n").as_bytes(), |args| {
+                slot.keyspace(|keyspace| {
+                    let operands = Operands { budget, ..Operands::new(*args, keyspace) };
+                    let mut out = Vec::new();
+                    steps_of(|| crate::combine::run(operands, &mut Reply::new(&mut out, false)))
+                })
+            })
         };
         for (line, steps_max) in [
             ("zunionstore d 2 a z", 0),

@@ -1,4 +1,4 @@
-//! Test fixture: one slot that executes inline commands.
+//! Test fixture: one slot that executes commands.
 
 use piccolo_resp::{Limits, Parsed, Parser, Reply, value};
 use piccolo_schema::ids::{ClusterId, Version};
@@ -8,16 +8,18 @@ use piccolo_store::{KeyHasher, Tables};
 
 use crate::*;
 
-pub(super) struct Slot {
-    pub(super) table: Tables,
-    pub(super) now: UnixMillis,
-    pub(super) version: Version,
-    pub(super) changes: Changes,
-    pub(super) cleared: Vec<Tables>,
-    pub(super) value_bytes_max: usize,
+pub(crate) struct Slot {
+    pub(crate) table: Tables,
+    pub(crate) now: UnixMillis,
+    pub(crate) version: Version,
+    pub(crate) changes: Changes,
+    pub(crate) cleared: Vec<Tables>,
+    pub(crate) value_bytes_max: usize,
+    /// The bytes that the earlier replies of a transaction would take.
+    pub(crate) earlier_reply_bytes: usize,
 }
 
-pub(super) fn slot() -> Slot {
+pub(crate) fn slot() -> Slot {
     Slot {
         table: Tables::new(),
         now: UnixMillis(1_000_000),
@@ -25,22 +27,34 @@ pub(super) fn slot() -> Slot {
         changes: Changes::default(),
         cleared: Vec::new(),
         value_bytes_max: 100,
+        earlier_reply_bytes: 0,
+    }
+}
+
+/// Parses one command, inline or in RESP, and passes on its arguments.
+pub(crate) fn with_args<R>(command: &[u8], use_args: impl FnOnce(&Args<'_>) -> R) -> R {
+    let mut spans = Vec::new();
+    match Parser::new(Limits::default()).next(command, 0, &mut spans) {
+        Ok(Parsed::Rewritten { command, .. }) => with_args(&command, use_args),
+        parsed => {
+            assert!(matches!(parsed, Ok(Parsed::Command { end, .. }) if end == command.len()));
+            use_args(&Args::new(command, &spans))
+        }
     }
 }
 
 impl Slot {
-    /// Executes a command and returns the reply, with each CRLF replaced by a space.
-    pub(super) fn run(&mut self, line: &str) -> String {
-        let (mut bytes, mut spans) = (format!("{line}\n").into_bytes(), Vec::new());
-        let mut parser = Parser::new(Limits::default());
-        if let Ok(Parsed::Rewritten { command, .. }) = parser.next(&bytes, 0, &mut spans) {
-            bytes = command;
-            parser.next(&bytes, 0, &mut spans).unwrap();
-        }
-        let args = Args::new(&bytes, &spans);
+    /// Executes an inline command and returns the reply, with each CRLF replaced by a space.
+    pub(crate) fn run(&mut self, line: &str) -> String {
+        with_args(format!("{line}\n").as_bytes(), |args| self.execute(args))
+    }
+
+    /// Like [`Self::run`], for a parsed command.
+    pub(crate) fn execute(&mut self, args: &Args<'_>) -> String {
         let mut out = Vec::new();
-        let mut reply = Reply::new(&mut out, false);
-        let found = find_internal(args.get(0)).map_or_else(|| resolve(&args), Ok);
+        let mut reply = Reply::new(&mut out, false).after(self.earlier_reply_bytes);
+        let internal = find_internal(args.get(0)).filter(|command| command.arity_ok(args.len()));
+        let found = internal.map_or_else(|| resolve(args), Ok);
         match found.map(|command| command.place) {
             Ok(Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler)) => {
                 let hasher = KeyHasher::new(ClusterId(7));
@@ -49,25 +63,25 @@ impl Slot {
                 let mut keyspace =
                     Keyspace::new(&mut self.table, hasher, self.now, self.version, changes)
                         .with_value_bytes_max(self.value_bytes_max);
-                handler(&args, &mut keyspace, &mut reply);
+                handler(args, &mut keyspace, &mut reply);
                 self.cleared.extend(keyspace.take_cleared());
             }
-            Ok(Place::Session(SessionCommand::Help)) => help::write(&args, &mut reply),
-            Ok(_) => docs::command(&args, &mut reply),
+            Ok(Place::Session(SessionCommand::Help)) => help::write(args, &mut reply),
+            Ok(_) => docs::command(args, &mut reply),
             Err(error) => reply.error(&error.to_string()),
         }
-        assert_eq!(value::skip(&out), Ok(Some(out.len())), "{line}");
+        assert_eq!(value::skip(&out), Ok(Some(out.len())), "{}", out.escape_ascii());
         String::from_utf8_lossy(&out).replace("\r\n", " ").trim_end().to_owned()
     }
 
-    pub(super) fn keyspace<R>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> R) -> R {
+    pub(crate) fn keyspace<R>(&mut self, run: impl FnOnce(&mut Keyspace<'_>) -> R) -> R {
         self.version = self.version.next();
         let (hasher, changes) = (KeyHasher::new(ClusterId(7)), Some(&mut self.changes));
         run(&mut Keyspace::new(&mut self.table, hasher, self.now, self.version, changes))
     }
 
     /// Writes `k` with metadata, runs the command, and returns the resulting metadata.
-    pub(super) fn meta_after(&mut self, line: &str) -> String {
+    pub(crate) fn meta_after(&mut self, line: &str) -> String {
         let meta = b"text/html";
         self.keyspace(|keyspace| {
             keyspace.put_meta(keyspace.key(b"k"), b"5", meta, Some(UnixMillis(2_000_000)));
@@ -79,7 +93,7 @@ impl Slot {
         })
     }
 
-    pub(super) fn assert_replies(&mut self, script: &[(&str, &str)]) {
+    pub(crate) fn assert_replies(&mut self, script: &[(&str, &str)]) {
         for (line, reply) in script {
             assert_eq!(self.run(line), *reply, "{line}");
         }
