@@ -3,11 +3,17 @@
 
 use std::sync::LazyLock;
 
+use piccolo_store::collection::CollectionError;
+
 use super::bad_argument::BadArgument;
+use super::databases::UPGRADE_NEEDED;
 
 /// The error when a member lacks a feature that a command [requires](super::Command::requires).
 pub const UNKNOWN_TO_A_MEMBER: &str = "ERR a member of the cluster runs a version without this \
      command. Nothing was changed; upgrade every node first.";
+
+/// The start of the error for a request that does not fit in a frame between nodes.
+pub const REQUEST_TOO_LONG: &str = "ERR a request of";
 
 /// The kinds of error reply that callers distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +32,10 @@ pub enum ReplyErrorKind {
     NotAnInteger,
     /// A number would overflow, or a value would exceed the maximum length.
     TooLarge,
+    /// A member of the cluster is too old for the request.
+    UpgradeNeeded,
+    /// The request is too long to forward to another node.
+    RequestTooLong,
     Other,
 }
 
@@ -41,23 +51,32 @@ impl ReplyErrorKind {
             b"OOM" => Self::OutOfMemory,
             b"EXECABORT" => Self::Discarded,
             b"WRONGTYPE" => Self::WrongType,
+            _ if text.starts_with(REQUEST_TOO_LONG.as_bytes()) => Self::RequestTooLong,
             _ => WITHOUT_CODE
                 .iter()
                 .find(|(known, _)| known.as_bytes() == text)
                 .map_or(Self::Other, |(_, kind)| *kind),
         })
     }
+
+    /// Whether the request was refused before its slot executed any of it.
+    pub fn is_refusal(self) -> bool {
+        use ReplyErrorKind::{Busy, ClusterDown, Disk, RequestTooLong, UpgradeNeeded};
+        matches!(self, ClusterDown | Busy | Disk | UpgradeNeeded | RequestTooLong)
+    }
 }
 
-/// The errors that Redis gives only the generic code `ERR`. They are matched by their full text.
-static WITHOUT_CODE: LazyLock<[(String, ReplyErrorKind); 4]> = LazyLock::new(|| {
-    let kinds = [
-        (BadArgument::Integer, ReplyErrorKind::NotAnInteger),
-        (BadArgument::Overflow, ReplyErrorKind::TooLarge),
-        (BadArgument::DecrementOverflow, ReplyErrorKind::TooLarge),
-        (BadArgument::TooLong, ReplyErrorKind::TooLarge),
-    ];
-    kinds.map(|(error, kind)| (error.to_string(), kind))
+/// The errors that have only the generic code `ERR`. They are matched by their full text.
+static WITHOUT_CODE: LazyLock<[(String, ReplyErrorKind); 7]> = LazyLock::new(|| {
+    [
+        (BadArgument::Integer.to_string(), ReplyErrorKind::NotAnInteger),
+        (BadArgument::Overflow.to_string(), ReplyErrorKind::TooLarge),
+        (BadArgument::DecrementOverflow.to_string(), ReplyErrorKind::TooLarge),
+        (BadArgument::TooLong.to_string(), ReplyErrorKind::TooLarge),
+        (UPGRADE_NEEDED.to_owned(), ReplyErrorKind::UpgradeNeeded),
+        (CollectionError::OldMember.to_string(), ReplyErrorKind::UpgradeNeeded),
+        (UNKNOWN_TO_A_MEMBER.to_owned(), ReplyErrorKind::UpgradeNeeded),
+    ]
 });
 
 #[cfg(test)]

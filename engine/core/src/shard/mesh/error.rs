@@ -1,6 +1,7 @@
 //! Errors that come from the cluster, not from a command. Redis clients know the codes, except
 //! UNKNOWN, which has no equivalent in Redis.
 
+use piccolo_command::REQUEST_TOO_LONG;
 use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_resp::Reply;
 use piccolo_schema::features::COLLECTIONS;
@@ -55,7 +56,7 @@ pub(crate) enum ClusterError {
     UnknownToMember,
     /// A request of this many bytes does not fit into a frame.
     #[error(
-        "ERR a request of {0} bytes exceeds the limit of {BODY_BYTES_MAX} between nodes. Nothing \
+        "{REQUEST_TOO_LONG} {0} bytes exceeds the limit of {BODY_BYTES_MAX} between nodes. Nothing \
          was changed; send less at once, or send it to the key's leader."
     )]
     RequestTooLong(usize),
@@ -90,6 +91,7 @@ impl ClusterError {
 
 #[cfg(test)]
 mod tests {
+    use piccolo_command::ReplyErrorKind;
     use piccolo_command::run::OUT_OF_MEMORY;
 
     use super::ClusterError::{ReadLost, ReplyDropped, Unknown, WriteTimeout};
@@ -103,6 +105,18 @@ mod tests {
         assert_eq!(error(COLLECTIONS | SCRIPT_FEATURES), Some(ClusterError::NoCollections));
         for future in [1 << 40, 1 << 40 | COLLECTIONS] {
             assert_eq!(error(future), Some(ClusterError::UnknownToMember));
+        }
+    }
+
+    #[test]
+    fn an_error_is_a_refusal_exactly_if_it_says_that_nothing_was_changed() {
+        use ClusterError as E;
+        let unserved = [Unknown, WriteTimeout, ReadLost, E::NotServed(Slot::default()), E::Busy];
+        let upgrades = [E::OldMember, E::NoCollections, E::UnknownToMember];
+        let lengths = [ReplyDropped, E::RequestTooLong(1), E::ReplyTooLong(1)];
+        for error in [&unserved[..], &upgrades, &lengths].concat() {
+            let is_refusal = ReplyErrorKind::of(&error.reply()).unwrap().is_refusal();
+            assert_eq!(is_refusal, error.to_string().contains("Nothing was changed"), "{error}");
         }
     }
 

@@ -17,7 +17,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::cross_slot::CrossSlot;
-use super::slot_request::{SlotRequest, command, is_error, is_refusal};
+use super::slot_request::{SlotRequest, command, is_error};
 use super::split::Split;
 use super::transaction::{Queued, Watched, version_requests};
 
@@ -262,7 +262,9 @@ impl Exec {
                         self.replies[*position] = answer.to_vec();
                     }
                 } else if is_error(answer) {
-                    self.may_have_written |= writes && self.parts > 1 && !is_refusal(answer);
+                    let is_refusal =
+                        ReplyErrorKind::of(answer).is_some_and(ReplyErrorKind::is_refusal);
+                    self.may_have_written |= writes && self.parts > 1 && !is_refusal;
                     self.error.get_or_insert_with(|| answer.to_vec());
                 } else if let Some(items) = value::array_items(answer) {
                     self.may_have_written |= writes;

@@ -46,8 +46,3 @@ pub(super) fn error_of_one_slot(answer: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(answer);
     text.replace(NOTHING_CHANGED, "Other slots may have been changed").into_bytes()
 }
-
-/// Whether an error says that its slot has executed nothing.
-pub(super) fn is_refusal(error: &[u8]) -> bool {
-    String::from_utf8_lossy(error).contains(NOTHING_CHANGED)
-}

@@ -74,7 +74,13 @@ fn error(reply: &[u8]) -> Answer<'_> {
         Some(ReplyErrorKind::OutOfMemory) => Reason::OutOfMemory,
         Some(ReplyErrorKind::NotAnInteger) => Reason::WrongType,
         Some(ReplyErrorKind::TooLarge) => Reason::TooLarge,
-        Some(ReplyErrorKind::Discarded | ReplyErrorKind::Other) | None => Reason::Malformed,
+        Some(
+            ReplyErrorKind::Discarded
+            | ReplyErrorKind::UpgradeNeeded
+            | ReplyErrorKind::RequestTooLong
+            | ReplyErrorKind::Other,
+        )
+        | None => Reason::Malformed,
     };
     Answer::Refused(Refusal { reason, detail: text })
 }
