@@ -6,6 +6,7 @@ mod stream_costs;
 mod undo;
 
 use fixture::{Slot, slot};
+use piccolo_schema::limits::COMMAND_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Changes;
 use piccolo_store::{Tables, record};
@@ -202,6 +203,23 @@ fn refused_commands_change_nothing() {
         assert!(reply.starts_with("-ERR "), "{line}: {reply}");
         assert!(slot.changes.records.is_empty(), "{line}");
     }
+}
+
+#[test]
+fn a_failed_xreadgroup_creates_no_consumer() {
+    let mut slot = slot();
+    for line in ["XGROUP CREATE a g 0 MKSTREAM", "XGROUP CREATE b g 0 MKSTREAM", "XADD b 1 f v"] {
+        slot.run(line);
+    }
+    let read = "XREADGROUP GROUP g c STREAMS a b > >";
+    // Room for the names of the streams, but not for an entry.
+    (slot.earlier_reply_bytes, slot.changes) = (COMMAND_BYTES_MAX - 500, Changes::default());
+    assert!(slot.run(read).starts_with("-ERR the reply is longer"));
+    slot.earlier_reply_bytes = 0;
+    slot.assert_replies(&[("XINFO CONSUMERS a g", "*0"), ("XINFO CONSUMERS b g", "*0")]);
+    assert!(slot.changes.records.is_empty());
+    assert!(slot.run(read).starts_with("*1 *2 $1 b "));
+    assert!(slot.run("XINFO CONSUMERS a g").starts_with("*1 "));
 }
 
 #[test]

@@ -111,6 +111,8 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
     let (mut replies, mut budget) =
         (StreamReplies::default(), ReplyBudget::for_delivery(call.reply, caller));
     budget.charge(streams.iter().map(|(key, _)| ITEM_BYTES + key.bytes.len()).sum())?;
+    // A later stream can still fail the command, which must then have changed nothing.
+    let mut without_entries = Vec::new();
     for (key, id) in streams {
         let stream = Stream::at(call.keyspace, key)?;
         let group = groups::find(stream, key.bytes, caller.group, IN_XREADGROUP)?;
@@ -132,14 +134,20 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
         if id != UNDELIVERED || !ids.is_empty() {
             write_delivered(stream, &ids, &mut replies.begin(key, call.reply));
         }
+        if ids.is_empty() {
+            without_entries.push(key);
+            continue;
+        }
         alter_groups(call.keyspace, key, |stream| match id {
-            _ if ids.is_empty() => caller.record_seen(stream, false),
             UNDELIVERED => {
                 advance(stream, group, &ids);
                 deliver(stream, caller, if keeps_pending { &ids } else { &[] });
             }
             _ => deliver_again(stream, caller, &ids),
         })?;
+    }
+    for key in without_entries {
+        alter_groups(call.keyspace, key, |stream| caller.record_seen(stream, false))?;
     }
     replies.write(call.reply);
     Ok(())
