@@ -14,6 +14,7 @@ pub const SCRIPT_FEATURES: u64 = DATABASES | SCRIPT_TEXTS;
 pub const UPGRADE_NEEDED: &str = "ERR a member of the cluster runs a version without scripts or \
      databases other than 0. Nothing was changed; upgrade every node first.";
 
+/// The error for a command whose keys must share a slot, but do not.
 pub const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
      give them the same {hashtag}, or use a single-slot database (16 to 31)";
 
@@ -21,6 +22,10 @@ const OTHER_SLOT_DATABASE: &str = "CROSSSLOT Each single-slot database (16 to 31
      slot: MOVE, COPY and a script's SELECT work only among databases 0 to 15";
 
 /// Parses a database number.
+///
+/// # Errors
+///
+/// The error reply for the client.
 pub fn parse(text: &[u8]) -> Result<Database, &'static str> {
     let number = number::parse_i64(text).ok_or("ERR value is not an integer or out of range")?;
     Database::new(number).ok_or("ERR DB index is out of range")

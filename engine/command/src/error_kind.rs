@@ -22,13 +22,17 @@ pub enum ReplyErrorKind {
     Unknown,
     /// No leader of the slot replied in time, and nothing was changed.
     ClusterDown,
+    /// Too much work is waiting for the slot.
     Busy,
     /// The disk accepts no writes.
     Disk,
+    /// Memory is full.
     OutOfMemory,
     /// The transaction was discarded and has changed nothing.
     Discarded,
+    /// The key holds another type.
     WrongType,
+    /// An argument or a value is not an integer.
     NotAnInteger,
     /// A number would overflow, or a value would exceed the maximum length.
     TooLarge,
@@ -36,6 +40,7 @@ pub enum ReplyErrorKind {
     UpgradeNeeded,
     /// The request is too long to forward to another node.
     RequestTooLong,
+    /// Any other error.
     Other,
 }
 

@@ -38,8 +38,11 @@ pub fn execabort_reason(reply: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// An encoded request to run on one slot, and the shard state that it borrows.
+#[derive(Debug)]
 pub struct Execution<'a> {
+    /// The slot that holds the keys.
     pub slot: Slot,
+    /// The commands, in RESP.
     pub body: &'a [u8],
     /// Set if memory is full: the error for commands that need memory.
     pub oom_error: Option<&'static str>,
@@ -47,6 +50,7 @@ pub struct Execution<'a> {
     pub has_databases: bool,
     /// Scratch space for the parsed arguments.
     pub spans: &'a mut Vec<Span>,
+    /// The shard's scripting state.
     pub scripts: &'a mut Scripts,
 }
 

@@ -36,7 +36,9 @@ const SCRIPTS_DISABLED: &str =
 /// A shard's scripting state.
 #[derive(Debug, Default)]
 pub struct Scripts {
+    /// The sources of scripts, by SHA-1.
     pub cache: ScriptCache,
+    /// The time limit.
     pub timer: Timer,
     /// The clock of TIME, both inside and outside scripts.
     pub time: TimeSource,
@@ -57,6 +59,10 @@ pub struct Scripts {
 
 /// The argument indices of a script's keys. `count` is the `numkeys` argument, and `arguments` the
 /// total number of arguments.
+///
+/// # Errors
+///
+/// The error reply for the client.
 pub fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usize>, &'static str> {
     match number::parse_i64(count) {
         None => Err("ERR value is not an integer or out of range"),
@@ -67,17 +73,23 @@ pub fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usize>, &'s
 }
 
 impl Scripts {
+    /// `seed` starts the random choices. LASTSAVE replies with `start_time` until it is updated.
     pub fn new(seed: u64, start_time: UnixMillis, gauges: Arc<ScriptGauges>) -> Self {
         Self { random_counter: seed, last_save: start_time.0 / 1000, gauges, ..Self::default() }
     }
 
-    /// Compiles a script's source, and returns the error if that fails.
+    /// Compiles a script's source.
+    ///
+    /// # Errors
+    ///
+    /// The error reply if scripts are turned off, or the source does not compile.
     pub fn check(&mut self, text: &[u8]) -> Result<(), String> {
         get_or_start_machine(&mut self.machine, &mut self.random_counter, &self.timer)?
             .load(text)
             .map(drop)
     }
 
+    /// Adds a source to the script cache.
     pub fn cache_script(&mut self, name: ScriptSha, text: &Arc<[u8]>) {
         self.cache.insert(name, text);
         self.gauges.set_cached(self.cache.len());

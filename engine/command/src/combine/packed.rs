@@ -12,7 +12,9 @@ use crate::bad_argument::BadArgument;
 /// The size of a transfer between slots, or the budget that is left for one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransferSize {
+    /// The number of elements.
     pub elements: usize,
+    /// The total length of their names and values.
     pub bytes: usize,
 }
 

@@ -20,6 +20,7 @@ impl ScriptSha {
         Some(sha)
     }
 
+    /// Computes the SHA-1 of a source.
     pub fn of(text: &[u8]) -> Self {
         let mut sha = Self([0; 40]);
         sha.0.copy_from_slice(piccolo_script::sha1_hex(text).as_bytes());
@@ -27,6 +28,7 @@ impl ScriptSha {
     }
 }
 
+/// The sources of the scripts that this shard has seen most recently.
 #[derive(Debug, Default)]
 pub struct ScriptCache {
     by_sha: BTreeMap<ScriptSha, Arc<[u8]>>,
@@ -37,10 +39,12 @@ pub struct ScriptCache {
 }
 
 impl ScriptCache {
+    /// The source of the script with this SHA-1.
     pub fn get(&self, sha: &ScriptSha) -> Option<&Arc<[u8]>> {
         self.by_sha.get(sha)
     }
 
+    /// The cached copy of this source.
     pub fn find(&self, text: &[u8]) -> Option<&Arc<[u8]>> {
         self.sources.get(text)
     }

@@ -52,6 +52,7 @@ const NONDETERMINISTIC_KEY: &str = "CROSSSLOT Script declares no keys, and its f
 pub struct ScriptLimits {
     /// The script's slot; `None` in a trial run that only looks for the script's first key.
     pub slot: Option<Slot>,
+    /// Whether write commands are refused, as in `EVAL_RO`.
     pub only_reads: bool,
     /// Set if memory is full: the error for commands that need memory.
     pub oom_error: Option<&'static str>,

@@ -22,8 +22,10 @@ impl Default for ScriptTime {
     }
 }
 
+/// Measures how long the scripts of one execution have run.
 #[derive(Debug, Default)]
 pub struct Timer {
+    /// The limit and its clock.
     pub time: ScriptTime,
     /// The time of the first check. A short script finishes before any check.
     started_at: Option<Duration>,
