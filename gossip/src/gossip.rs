@@ -264,6 +264,9 @@ impl Gossip {
     /// Runs every timer due at `now`. Calling early is harmless. Calling late only delays the work,
     /// and never makes this node suspect other members.
     pub fn advance(&mut self, now: Moment) {
+        if self.phase == Phase::Stopped {
+            return;
+        }
         let late = now.since(self.deadline());
         if late > self.config.probe_timeout && self.config.pauses_forgiven {
             self.stats.pauses += 1;

@@ -50,3 +50,13 @@ fn datagrams_beyond_the_limit_of_actions_are_dropped_and_counted() {
     assert_eq!(std::iter::from_fn(|| gossip.next_action()).count(), limit);
     assert_eq!(gossip.stats().datagrams_dropped, 10);
 }
+
+#[test]
+fn a_node_that_has_stopped_runs_no_timer() {
+    let mut gossip = bootstrap_node("me");
+    gossip.set_seeds(&[member("seed", 1).peer]);
+    gossip.finish_leave(Moment(0));
+    while gossip.next_action().is_some() {}
+    gossip.advance(Moment(0) + Duration::from_mins(1));
+    assert!(gossip.next_action().is_none());
+}
