@@ -1,8 +1,8 @@
 //! The fast path of GET, SET and other commands on one slot.
 //!
-//! The command executes at once and writes its reply straight into the outbox: no request, no
-//! pending reply and no allocation. [`slots::fast_path`](crate::shard::slots::fast_path) decides
-//! whether the slot allows it. Any other command is [dispatched](super::dispatch).
+//! The command executes at once and writes its reply straight into the outbox, without a request
+//! or a pending reply. [`slots::fast_path`](crate::shard::slots::fast_path) decides whether the
+//! slot allows it. Any other command is [dispatched](super::dispatch).
 
 use piccolo_command::Place;
 use piccolo_resp::{Args, Span};
