@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use piccolo_program::proc_stat::StatField;
+
 use crate::clock::SECOND;
 
 /// Nanoseconds of CPU (user and system) that all `pids` together have used so far.
@@ -21,12 +23,9 @@ pub(crate) fn total_nanos(pids: &[u32]) -> Result<u64, String> {
     Ok(sum)
 }
 
-/// The sum of `utime` and `stime` in `/proc/PID/stat`: fields 14 and 15 (source: proc(5)). The
-/// second field, the name, may contain spaces and parentheses, so counting starts after it.
+/// The user and system CPU time in `/proc/PID/stat`.
 fn ticks(stat: &str) -> Option<u64> {
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    Some(number(14)? + number(15)?)
+    Some(StatField::UserTicks.of::<u64>(stat)? + StatField::SystemTicks.of::<u64>(stat)?)
 }
 
 /// USER_HZ, which is 100 on every Linux that Rust's std runs on.
