@@ -1,7 +1,7 @@
 //! Commands that read several collections or store a result at another key: set operations, SORT,
 //! ZRANGESTORE, LMPOP and ZMPOP.
 //!
-//! Each command executes in one slot, on [`Operands`]. If its keys are in several slots, the
+//! Each command executes in one slot, on `Operands`. If its keys are in several slots, the
 //! other sources are first fetched into that slot: see [`gathering`].
 
 pub mod gathering;
