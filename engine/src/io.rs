@@ -23,7 +23,6 @@ mod shard_factory;
 mod shards;
 mod signals;
 pub mod sleep_flag;
-pub mod status;
 mod wal_thread;
 mod worker;
 

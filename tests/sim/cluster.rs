@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use piccolo_admin_api::Status;
 use piccolo_admin_api::status::ReactorCounts;
+use piccolo_core::admin_status::{self, RouteTable};
 use piccolo_core::node::{Node, NodeConfig, Observed, Persistence, Progress};
 use piccolo_core::shard::{ConnectionId, Control, MeshBatch, Shard, ShardConfig, SharedCounters};
-use piccolo_engine::io::status::{self, RouteTable};
 use piccolo_gossip::{Config, Gossip, Keys, Me, Start};
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
@@ -278,7 +278,7 @@ impl Instance {
         }
         if is_due || self.shared[0].memory_bytes_max.get() > 0 {
             let are_others_migrating = self.node.are_others_migrating();
-            self.node.report(status::report(
+            self.node.report(admin_status::report(
                 &self.shared,
                 are_others_migrating,
                 &mut self.progress,
@@ -289,7 +289,7 @@ impl Instance {
 
     /// The status that its admin port would show, without the data directory.
     pub fn status(&self) -> Status {
-        status::status(&self.node, &self.routes, &self.shared, 0, &ReactorCounts::default())
+        admin_status::status(&self.node, &self.routes, &self.shared, 0, &ReactorCounts::default())
     }
 
     /// The number of snapshots that this process has begun to send.

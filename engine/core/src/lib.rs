@@ -4,10 +4,12 @@
 //! * [`node`]: one per process. Owns membership, and tells the shards where slots belong.
 //! * [`lease`]: the heartbeats between nodes, on which leader leases depend.
 //! * [`stats`]: the counters that shards publish.
+//! * [`admin_status`]: builds the status that the admin API shows.
 //!
 //! Nothing here reads a clock, opens a socket or starts a thread.
 #![forbid(unsafe_code)]
 
+pub mod admin_status;
 mod deprecated;
 pub mod lease;
 pub mod node;

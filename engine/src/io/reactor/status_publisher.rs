@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use piccolo_admin_api::status::{DiskState, DiskStatus, ReactorCounts};
+use piccolo_core::admin_status::{self, RouteTable};
 use piccolo_core::node::{Node, Persistence, Progress};
 use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::load::LoadMeter;
@@ -11,7 +12,6 @@ use piccolo_schema::time::Moment;
 
 use super::acceptor::Refusals;
 use crate::admin::{Status, View};
-use crate::io::status::{self, RouteTable};
 use crate::io::wal_thread::WalThread;
 
 /// The state from which the status and the report are built, besides the node's own.
@@ -33,7 +33,7 @@ impl StatusPublisher {
     /// Gives `node` the health report that it sends to its peers.
     pub(super) fn report(&mut self, now: Moment, node: &mut Node, is_replaying_wal: bool) {
         let elsewhere = node.are_others_migrating();
-        let mut report = status::report(&self.shared, elsewhere, &mut self.progress, now);
+        let mut report = admin_status::report(&self.shared, elsewhere, &mut self.progress, now);
         report.load = Some(self.load.measure(now, &self.shared));
         report.loading = is_replaying_wal;
         node.report(report);
@@ -55,7 +55,7 @@ impl StatusPublisher {
             clients_refused_leaving: refusals.leaving,
         };
         let uptime = now.since(Moment(0)).as_secs();
-        let mut status = status::status(node, &self.routes, &self.shared, uptime, &counts);
+        let mut status = admin_status::status(node, &self.routes, &self.shared, uptime, &counts);
         status.cluster_keys = key_fingerprints.to_vec();
         if let Some(wal) = wal.filter(|wal| wal.keeps == Persistence::Keys) {
             self.add_disk_status(&mut status, wal);

@@ -5,20 +5,18 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use piccolo_admin_api::status::WholeDatabase;
 use piccolo_admin_api::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, MovesHealth, NodeHealth,
-    RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus,
+    RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus, Status, WholeDatabase,
 };
-use piccolo_core::node::{MigrationTotals, Node, PendingMigrations, Progress};
-use piccolo_core::shard::{Gauge, SharedCounters};
 use piccolo_gossip::{Member, Report, State};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
-use crate::admin::Status;
+use crate::node::{MigrationTotals, Node, PendingMigrations, Progress};
+use crate::shard::{Gauge, SharedCounters};
 
 /// The leader of every slot, as reported by the shards.
 #[derive(Debug)]
