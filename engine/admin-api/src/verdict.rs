@@ -1,7 +1,5 @@
 //! Grades a cluster as OK, DEGRADED or DOWN, with advice. Shared by `piccolo status` and the page.
 
-mod links;
-
 use std::cmp::Reverse;
 
 use piccolo_schema::ids::Slot;
@@ -11,7 +9,7 @@ use serde::Serialize;
 
 use crate::health::ClusterReply;
 use crate::status::{
-    BootstrapStatus, DiskState, MemberState, MemberStatus, NodeHealth, WholeDatabase,
+    BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, NodeHealth, WholeDatabase,
 };
 
 /// Percent of `--max-memory` at which to warn; writes are refused at 100.
@@ -19,6 +17,9 @@ const MEMORY_PERCENT_HIGH: u64 = 90;
 
 /// Maximum slots lacking a replica that migrations can explain. A lost node affects far more.
 const MIGRATING_SLOTS_MAX: u32 = 128;
+
+/// Maximum number of links that one finding names.
+const LINKS_NAMED_MAX: usize = 8;
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -59,16 +60,14 @@ pub struct Verdict {
 impl Verdict {
     /// Grades one node's view of the cluster.
     pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
-        let (past_grace, members): &(Vec<_>, Vec<_>) = &members
-            .iter()
-            .map(|of| links::with_effective_state(cluster, of))
-            .partition(|of| of.lapsed);
+        let (past_grace, members): &(Vec<_>, Vec<_>) =
+            &members.iter().map(|of| with_effective_state(cluster, of)).partition(|of| of.lapsed);
         let outage = outage(cluster, members);
         // In an outage no node is ready, so readiness is worth showing only during WAL replay.
         let is_readiness_implied =
             outage.is_some() && !cluster.nodes.iter().any(|node| node.loading);
         let mut findings = Vec::from_iter(outage);
-        findings.extend(links::describe(cluster).map(|text| Grade::Degraded.finding(text)));
+        findings.extend(describe_links(cluster).map(|text| Grade::Degraded.finding(text)));
         findings.extend(two_clusters(cluster));
         findings.extend(cluster.nodes.iter().filter_map(disk));
         findings.extend(cluster.nodes.iter().filter_map(stall));
@@ -184,6 +183,47 @@ fn remedy(members: &[MemberStatus]) -> String {
         ""
     };
     format!("start {subject}{doubt}; only if that is impossible, see `piccolo recover`")
+}
+
+/// Returns `member` with the state on which advice is based. A member behind a link that is down is
+/// running, whatever gossip says, and must not be restarted or removed. Otherwise a member that
+/// this node cannot reach is suspect, even before gossip agrees.
+fn with_effective_state(cluster: &ClusterReply, member: &MemberStatus) -> MemberStatus {
+    let ends = [&cluster.seen_by, &member.name];
+    let is_between = |link: &LinkDown| ends.contains(&&link.from) && ends.contains(&&link.to);
+    let is_unlinked = cluster.links_down.iter().any(is_between);
+    let state = match member.state {
+        MemberState::Suspect | MemberState::Dead if is_unlinked => MemberState::Alive,
+        _ if !is_unlinked && cluster.unreachable.contains(&member.name) => MemberState::Suspect,
+        state => state,
+    };
+    MemberStatus { state, ..member.clone() }
+}
+
+/// The links that are down, and what to do; none if all are up.
+fn describe_links(cluster: &ClusterReply) -> Option<String> {
+    let links = &cluster.links_down;
+    let mut named: Vec<String> = links.iter().take(LINKS_NAMED_MAX).map(describe_link).collect();
+    named.extend(
+        (links.len() > LINKS_NAMED_MAX).then(|| format!("{} more", links.len() - LINKS_NAMED_MAX)),
+    );
+    let subject = if links.len() == 1 { "a link is" } else { "links are" };
+    (!links.is_empty()).then(|| {
+        format!(
+            "{subject} down between running nodes: {}; allow TCP and UDP between their peer \
+             addresses",
+            named.join(", ")
+        )
+    })
+}
+
+fn describe_link(link: &LinkDown) -> String {
+    let protocols = match (link.tcp, link.udp) {
+        (true, true) => "TCP and UDP",
+        (true, false) => "TCP",
+        (false, _) => "UDP",
+    };
+    format!("{} to {} ({protocols})", link.from, link.to)
 }
 
 fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {

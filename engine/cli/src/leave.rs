@@ -11,7 +11,8 @@ use piccolo_admin_api::status::{MemberState, Status};
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
-use super::{Output, QueryFlags, http, terminal, write_json};
+use super::output::write_json;
+use super::{Output, QueryFlags, http, terminal};
 use progress::Progress;
 
 /// How often the node is polled for progress.

@@ -7,6 +7,7 @@
 //!   members after a quorum loss.
 //! * [`import`]: copy the keys of Redis, from a file or a server.
 //! * [`http`], [`nodes`]: the client of the admin API, and the addresses that it tries.
+//! * [`output`], [`terminal`]: tables, JSON and units; colors and prompts.
 //! * [`error`]: the errors, one line each.
 #![forbid(unsafe_code)]
 
@@ -19,19 +20,19 @@ pub mod locate;
 pub mod members;
 pub mod moves;
 pub mod nodes;
+pub mod output;
 mod overview;
 pub mod recover;
 pub mod remove;
 pub mod ring;
 pub mod status;
-mod table;
 pub mod terminal;
 pub mod top;
-pub mod units;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 
 pub use error::CliError;
+pub use output::Output;
 
 /// The flags of every command that queries a node.
 #[derive(Args, Debug, Clone)]
@@ -42,21 +43,4 @@ pub struct QueryFlags {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub output: Output,
-}
-
-/// An output format.
-#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Output {
-    /// For people.
-    Table,
-    /// For programs.
-    Json,
-}
-
-/// Writes `value` as pretty-printed JSON, followed by a newline.
-fn write_json(out: &mut dyn std::io::Write, value: &impl serde::Serialize) -> Result<(), CliError> {
-    serde_json::to_writer_pretty(&mut *out, value)
-        .map_err(std::io::Error::from)
-        .and_then(|()| writeln!(out))
-        .map_err(CliError::Output)
 }

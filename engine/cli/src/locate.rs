@@ -8,8 +8,8 @@ use clap::Args;
 use piccolo_admin_api::ring::LocateReply;
 
 use super::error::CliError;
-use super::table::Table;
-use super::{Output, QueryFlags, http, write_json};
+use super::output::{Table, write_json};
+use super::{Output, QueryFlags, http};
 
 /// The flags of `piccolo locate`.
 #[derive(Args, Debug, Clone)]

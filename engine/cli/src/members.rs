@@ -5,8 +5,8 @@ use std::io::Write;
 use piccolo_admin_api::status::MemberStatus;
 
 use super::error::CliError;
-use super::table::Table;
-use super::{Output, QueryFlags, http, write_json};
+use super::output::{Table, write_json};
+use super::{Output, QueryFlags, http};
 
 /// Queries a node and prints the result.
 ///

@@ -10,9 +10,8 @@ use piccolo_text::plural::count_phrase;
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
-use super::table::Table;
-use super::units::{bytes, time};
-use super::{Output, QueryFlags, http, write_json};
+use super::output::{Table, bytes, time, write_json};
+use super::{Output, QueryFlags, http};
 
 /// How often the node is polled until it has applied the change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

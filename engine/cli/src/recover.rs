@@ -10,8 +10,8 @@ use piccolo_text::plural::{count_phrase, join_names, names_phrase};
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
-use super::table::Table;
-use super::{Output, QueryFlags, http, terminal, write_json};
+use super::output::{Table, write_json};
+use super::{Output, QueryFlags, http, terminal};
 
 /// How often the node is polled for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -9,7 +9,8 @@ use piccolo_admin_api::status::{MemberState, MemberStatus};
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
-use super::{Output, QueryFlags, http, write_json};
+use super::output::write_json;
+use super::{Output, QueryFlags, http};
 
 /// How often the node is polled until the member is removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::error::CliError;
 use super::nodes::Nodes;
-use super::table::Table;
-use super::{Output, QueryFlags, http, terminal, write_json};
+use super::output::{Table, write_json};
+use super::{Output, QueryFlags, http, terminal};
 
 pub use picture::{Picture, letter};
 

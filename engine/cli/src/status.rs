@@ -11,10 +11,9 @@ use piccolo_schema::ids::Slot;
 
 use super::error::CliError;
 use super::moves::describe_progress;
+use super::output::{Table, bytes, write_json};
 use super::overview::ClusterOverview;
-use super::table::Table;
-use super::units::bytes;
-use super::{Output, QueryFlags, write_json};
+use super::{Output, QueryFlags};
 
 /// The flags of `piccolo status`.
 #[derive(Args, Debug, Clone)]

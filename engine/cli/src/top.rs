@@ -13,9 +13,8 @@ use self::keyboard::Keyboard;
 use super::deadline::pause;
 use super::error::CliError;
 use super::moves::describe_progress;
+use super::output::{Table, bytes, latency};
 use super::overview::ClusterOverview;
-use super::table::Table;
-use super::units::{bytes, latency};
 use super::{Output, QueryFlags, terminal};
 
 // ANSI escape sequences. None changes a mode of the terminal, so none has to be undone.

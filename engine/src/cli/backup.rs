@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use piccolo_cli::CliError;
-use piccolo_cli::units::bytes;
+use piccolo_cli::output::bytes;
 use piccolo_program::open_files;
 use piccolo_program::text::escaped;
 use piccolo_wal::DiskError;

@@ -4,14 +4,13 @@
 //! and [`Cluster::stop`] takes it down.
 
 mod cargo;
-mod child;
 mod events;
-mod group;
 mod input;
 mod node;
 mod plan;
 mod ports;
 mod probe;
+mod process;
 mod startup;
 mod supervisor;
 mod text;
@@ -28,11 +27,10 @@ use piccolo_cli::deadline::Deadline;
 use piccolo_program::value::level;
 use piccolo_text::plural::names_phrase;
 
-use self::child::Child;
 use self::events::{Event, Events};
-use self::group::Group;
 use self::node::{Node, State};
 use self::plan::{Plan, Planner};
+use self::process::{Child, Group};
 use self::startup::Interruption;
 use self::supervisor::Supervisor;
 use crate::config::Pin;

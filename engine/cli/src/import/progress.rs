@@ -7,7 +7,7 @@ use piccolo_program::exit::print_stderr;
 use piccolo_text::plural::count_phrase;
 
 use crate::deadline::Deadline;
-use crate::units;
+use crate::output;
 
 const BAR_EVERY: Duration = Duration::from_millis(100);
 const FIRST_LINE_AFTER: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ impl Progress {
             return line;
         }
         let seconds = passed_millis as f64 / 1000.0 * (1.0 - part) / part;
-        format!("{line}, {} left", units::time(seconds.ceil() as u32))
+        format!("{line}, {} left", output::time(seconds.ceil() as u32))
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 use piccolo_text::plural::count_phrase;
 
-use crate::units;
+use crate::output;
 
 /// Maximum number of skip reasons with their own line; a file may name any number of databases.
 const REASONS_MAX: usize = 256;
@@ -59,7 +59,7 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keys = count_phrase(self.imported, "key", "keys");
-        let (bytes, time) = (units::bytes(self.bytes), units::time(self.seconds));
+        let (bytes, time) = (output::bytes(self.bytes), output::time(self.seconds));
         writeln!(out, "imported {keys} ({bytes}) in {time}, {} with a TTL", self.expiring)?;
         for (reason, keys) in &self.skipped {
             writeln!(out, "skipped {} {reason}", count_phrase(*keys, "key", "keys"))?;
@@ -86,8 +86,8 @@ impl fmt::Display for SkipReason {
             Self::TooLong(bytes) => write!(
                 out,
                 "too long for the target: it accepts keys up to {} and values up to {}",
-                units::bytes(KEY_BYTES_MAX.min(*bytes) as u64),
-                units::bytes(*bytes as u64)
+                output::bytes(KEY_BYTES_MAX.min(*bytes) as u64),
+                output::bytes(*bytes as u64)
             ),
             Self::Database(number) => write!(
                 out,

@@ -6,7 +6,7 @@ use piccolo_admin_api::status::Status;
 use piccolo_text::plural::count_phrase;
 
 use super::slots_left;
-use crate::units;
+use crate::output;
 
 const BAR_COLUMNS: usize = 16;
 const LINE_EVERY_SECONDS: u64 = 5;
@@ -78,11 +78,11 @@ impl Progress {
             vec![format!("{}: {bar}{}%, {slots} to hand over", status.name, share(100))];
         // A large slot takes long, and only the byte count shows its progress.
         let sent: u64 = status.nodes.iter().map(|node| node.moves.bytes_done).sum();
-        parts.extend((sent > 0).then(|| format!("{} sent", units::bytes(sent))));
+        parts.extend((sent > 0).then(|| format!("{} sent", output::bytes(sent))));
         let passed = status.uptime_seconds.saturating_sub(since);
         if passed >= ESTIMATE_AFTER_SECONDS && done > 0 && left > 0 {
             let seconds = (passed * u64::from(left)).div_ceil(done);
-            parts.push(format!("{} left", units::time(seconds.try_into().unwrap_or(u32::MAX))));
+            parts.push(format!("{} left", output::time(seconds.try_into().unwrap_or(u32::MAX))));
         }
         parts.join(", ")
     }

@@ -1,7 +1,7 @@
 //! A node of `piccolo dev`, which keeps its name and ports across restarts.
 
-use super::child::Child;
 use super::ports::Ports;
+use super::process::Child;
 
 #[derive(Debug)]
 pub(super) struct Node {

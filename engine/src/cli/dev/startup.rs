@@ -10,11 +10,11 @@ use piccolo_cli::deadline::Deadline;
 use piccolo_text::plural::count_phrase;
 
 use super::cargo::Build;
-use super::child::Child;
 use super::events::Event;
 use super::node::{self, Node, State};
 use super::plan::CERIALIZER;
 use super::ports::{Ports, check_free};
+use super::process::Child;
 use super::{Cluster, NODES_MAX, probe, text};
 
 /// How long a process may stay not ready for the same reason.

@@ -12,12 +12,12 @@ use piccolo_cli::deadline::Deadline;
 use piccolo_schema::ids::Slot;
 use piccolo_text::plural::join_names;
 
-use super::child::Child;
 use super::events::Event;
 use super::input::{Command, Target};
 use super::node::{self, Node, State};
 use super::plan::CERIALIZER;
 use super::ports::{Ports, check_free};
+use super::process::Child;
 use super::{Cluster, NODES_MAX, probe, text};
 
 /// How often the nodes are polled during a failover or a join.

@@ -1,21 +1,26 @@
-//! A process that `piccolo dev` has started: a node, or cerializer.
+//! The processes that `piccolo dev` starts, and their process group.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::SyncSender;
 
 use piccolo_cli::CliError;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::events::Event;
-use super::group::Group;
 use super::plan::Plan;
 
 /// Maximum length of a line of a child's output; longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
+/// `read` returns when `dev` exits and thereby closes the pipe. SIGTERM comes first so that nodes
+/// flush their WAL. A parent-death signal would need `pre_exec`, and would miss cargo's children.
+const WATCHDOG: &str = "trap '' HUP TERM; read -r line; kill -TERM 0; sleep 3; kill -KILL 0";
+
+/// A node, or cerializer.
 #[derive(Debug)]
 pub(super) struct Child {
     process: std::process::Child,
@@ -87,6 +92,40 @@ impl Child {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(status.to_string()),
             Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+/// The process group of all children. Dropping it kills what is left of the group.
+///
+/// The group is not the terminal's, so Ctrl-C reaches `dev` alone, which signals each child once.
+/// Its leader is a watchdog that stops the group if `dev` dies without doing so, as by SIGKILL.
+#[derive(Debug)]
+pub(super) struct Group {
+    /// `None` on a system without a shell: then each child has a group of its own.
+    watchdog: Option<std::process::Child>,
+}
+
+impl Group {
+    pub(super) fn new() -> Self {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", WATCHDOG]).process_group(0);
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        Self { watchdog: shell.spawn().ok() }
+    }
+
+    /// Starts `command` as a member.
+    pub(super) fn spawn(&self, command: &mut Command) -> std::io::Result<std::process::Child> {
+        command.process_group(self.watchdog.as_ref().map_or(0, |shell| shell.id() as i32)).spawn()
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(watchdog) = &mut self.watchdog {
+            // The id cannot be reused before the watchdog is waited for.
+            kill_process_group(Pid::from_child(watchdog), Signal::KILL).unwrap_or_default();
+            drop(watchdog.wait());
         }
     }
 }
