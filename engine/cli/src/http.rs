@@ -18,8 +18,9 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 /// The default timeout of a whole request and its reply.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout of the first pass over several nodes, so that an unresponsive node causes little delay.
-const FIRST_PASS_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long to wait for one of several nodes before trying the next, so that an unresponsive node
+/// causes little delay. If none replies that fast, each is tried again with the full timeout.
+const TRY_NEXT_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node's reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,8 +42,8 @@ pub fn get<T: DeserializeOwned>(
     path: &str,
     timeout: Duration,
 ) -> Result<T, CliError> {
-    if nodes.are_several() && timeout > FIRST_PASS_TIMEOUT {
-        match get(nodes, path, FIRST_PASS_TIMEOUT) {
+    if nodes.are_several() && timeout > TRY_NEXT_NODE_TIMEOUT {
+        match get(nodes, path, TRY_NEXT_NODE_TIMEOUT) {
             Err(CliError::NoneAnswers { .. }) => {}
             response => return response,
         }

@@ -46,9 +46,9 @@ pub enum MovesChange {
 /// If the request fails, the node does not apply it in time, or the output cannot be written.
 pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let QueryFlags { admin, output } = &flags.ask;
-    let ask = || http::get::<MovesReply>(admin, "/v1/cluster/moves", http::TIMEOUT);
+    let fetch = || http::get::<MovesReply>(admin, "/v1/cluster/moves", http::TIMEOUT);
     let moves = match flags.change {
-        None => ask()?,
+        None => fetch()?,
         Some(change) => {
             let (word, paused) = match change {
                 MovesChange::Pause => ("pause", true),
@@ -57,7 +57,7 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
             http::post(admin, &format!("/v1/cluster/moves/{word}"), http::TIMEOUT)?;
             let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
             loop {
-                let moves = ask()?;
+                let moves = fetch()?;
                 if moves.paused == paused {
                     break moves;
                 }

@@ -110,14 +110,14 @@ impl Nodes {
     /// Tries each address in turn, starting with the current one, until a node replies or refuses.
     pub(super) fn try_each<T>(
         &self,
-        ask: impl Fn(&str) -> Result<T, CliError>,
+        query: impl Fn(&str) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         if !self.are_several() {
-            return ask(self.current());
+            return query(self.current());
         }
         let mut silences = Vec::new();
         for _ in &self.addresses {
-            match ask(self.current()) {
+            match query(self.current()) {
                 Err(
                     CliError::Unreachable { address, reason, .. }
                     | CliError::NotANode { address, what: reason }

@@ -59,8 +59,8 @@ pub fn recover(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let QueryFlags { admin, output } = &flags.ask;
-    let ask = || http::get::<RecoveryReply>(admin, "/v1/cluster/recovery", http::TIMEOUT);
-    let preview = preview(&ask, flags.yes, WAIT_SECONDS)?;
+    let fetch = || http::get::<RecoveryReply>(admin, "/v1/cluster/recovery", http::TIMEOUT);
+    let preview = preview(&fetch, flags.yes, WAIT_SECONDS)?;
     let table = *output == Output::Table;
     if table {
         describe(&preview, out).map_err(CliError::Output)?;
@@ -73,7 +73,7 @@ pub fn recover(
         let names = preview.dead.iter().map(|name| http::percent_encoded(name.as_bytes()));
         let named: Vec<String> = names.map(|name| format!("dead={name}")).collect();
         http::post(admin, &format!("/v1/cluster/recover?{}", named.join("&")), http::TIMEOUT)?;
-        wait_until_served(&ask)?;
+        wait_until_served(&fetch)?;
         if table {
             return writeln!(out, "all slots are served").map_err(CliError::Output);
         }
@@ -84,13 +84,13 @@ pub fn recover(
 /// Fetches what there is to recover. With `--yes` success means that every slot is served, so this
 /// waits up to `seconds` while slots are not served and removing the dead members would not help.
 fn preview(
-    ask: &dyn Fn() -> Result<RecoveryReply, CliError>,
+    fetch: &dyn Fn() -> Result<RecoveryReply, CliError>,
     must_serve: bool,
     seconds: u64,
 ) -> Result<RecoveryReply, CliError> {
     let deadline = Deadline::after(Duration::from_secs(seconds));
     loop {
-        let preview = ask()?;
+        let preview = fetch()?;
         let is_served = preview.slots_served == u32::from(Slot::COUNT);
         if !preview.suspect.is_empty() {
             return Err(CliError::NotDeadYet { names: preview.suspect });
@@ -106,10 +106,10 @@ fn preview(
 }
 
 /// Waits until every slot is served.
-fn wait_until_served(ask: &dyn Fn() -> Result<RecoveryReply, CliError>) -> Result<(), CliError> {
+fn wait_until_served(fetch: &dyn Fn() -> Result<RecoveryReply, CliError>) -> Result<(), CliError> {
     let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
     loop {
-        let now = ask()?;
+        let now = fetch()?;
         if now.dead.is_empty() && now.slots_served == u32::from(Slot::COUNT) {
             return Ok(());
         }

@@ -83,8 +83,8 @@ pub struct Cluster {
     group: Group,
     /// The nodes, in the order of their ports.
     nodes: Vec<Node>,
-    /// cerializer, while it runs.
-    rest: Option<Child>,
+    /// The REST gateway, while it runs.
+    cerializer: Option<Child>,
 }
 
 impl Cluster {
@@ -95,7 +95,7 @@ impl Cluster {
     /// If signal handlers cannot be installed, or this program's file cannot be found.
     pub fn of(flags: DevFlags) -> Result<Self, CliError> {
         let (planner, events) = (Planner::new(flags)?, Events::new()?);
-        Ok(Self { planner, events, group: Group::new(), nodes: Vec::new(), rest: None })
+        Ok(Self { planner, events, group: Group::new(), nodes: Vec::new(), cerializer: None })
     }
 
     /// Starts the nodes and supervises them until a signal arrives or no node is left. Nodes may
@@ -119,7 +119,7 @@ impl Cluster {
     pub fn stop(mut self, out: &mut dyn Write) {
         let external = self.names(|node| matches!(node.state, State::External));
         let nodes = self.nodes.iter_mut().filter_map(Node::child_mut);
-        let mut children: Vec<&mut Child> = nodes.chain(&mut self.rest).collect();
+        let mut children: Vec<&mut Child> = nodes.chain(&mut self.cerializer).collect();
         // Each node would warn that the others stop, and that the keys are lost.
         for child in &children {
             child.mute_warnings();

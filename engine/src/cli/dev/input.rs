@@ -31,19 +31,19 @@ pub(super) enum Command {
 pub(super) enum Target {
     /// By index, from 0.
     Node(usize),
-    Rest,
+    Cerializer,
 }
 
 impl Command {
     /// `None` for a blank line. The error is a line for the user.
     pub(super) fn parse(line: &str) -> Result<Option<Self>, String> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let Some((&verb, rest)) = words.split_first() else { return Ok(None) };
+        let Some((&verb, arguments)) = words.split_first() else { return Ok(None) };
         let target = || {
-            let target = if let [word] = rest { Target::parse(word) } else { None };
+            let target = if let [word] = arguments { Target::parse(word) } else { None };
             target.ok_or_else(|| format!("`{verb}` takes a node's number or `rest`: `{verb} 2`"))
         };
-        Ok(Some(match (verb, rest) {
+        Ok(Some(match (verb, arguments) {
             ("kill", _) => Self::Kill(target()?),
             ("stop", _) => Self::Stop(target()?),
             ("restart" | "start", _) => Self::Restart(target()?),
@@ -63,7 +63,7 @@ impl Command {
 impl Target {
     fn parse(word: &str) -> Option<Self> {
         if word == "rest" || word == CERIALIZER {
-            return Some(Self::Rest);
+            return Some(Self::Cerializer);
         }
         let number: usize = word.strip_prefix("node-").unwrap_or(word).parse().ok()?;
         number.checked_sub(1).map(Self::Node)
@@ -122,7 +122,7 @@ mod tests {
         for (line, command) in [
             ("kill 2\n", Command::Kill(Target::Node(1))),
             ("  stop node-1\r\n", Command::Stop(Target::Node(0))),
-            ("restart rest", Command::Restart(Target::Rest)),
+            ("restart rest", Command::Restart(Target::Cerializer)),
             ("add", Command::Add),
         ] {
             assert_eq!(Command::parse(line), Ok(Some(command)));

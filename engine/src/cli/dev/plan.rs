@@ -90,7 +90,7 @@ impl Planner {
     }
 
     /// Where REST listens, unless it is turned off.
-    pub(super) fn rest(&self) -> Option<SocketAddr> {
+    pub(super) fn rest_address(&self) -> Option<SocketAddr> {
         Some(self.flags.rest_port).filter(|port| *port != 0).map(local)
     }
 

@@ -53,13 +53,18 @@ struct Startup<'a> {
 impl Startup<'_> {
     fn run(&mut self) -> Result<(), Interruption> {
         let ports = self.free_ports()?;
-        let rest = self.cluster.planner.rest();
-        let is_rest_free = rest.is_some_and(|listen| check_free(listen, "rest-port").is_ok());
-        let build_failure = if is_rest_free { self.build_cerializer()? } else { None };
+        let rest_address = self.cluster.planner.rest_address();
+        let is_rest_port_free =
+            rest_address.is_some_and(|listen| check_free(listen, "rest-port").is_ok());
+        let build_failure = if is_rest_port_free { self.build_cerializer()? } else { None };
         self.start_nodes(&ports)?;
-        if let Some(listen) = rest {
+        if let Some(listen) = rest_address {
             // The nodes are useful even without REST.
-            let failure = if build_failure.is_some() { build_failure } else { self.rest(listen)? };
+            let failure = if build_failure.is_some() {
+                build_failure
+            } else {
+                self.start_cerializer(listen)?
+            };
             if let Some(failure) = failure {
                 self.print(&format!("no REST: {failure}"))?;
             }
@@ -126,12 +131,12 @@ impl Startup<'_> {
     }
 
     /// Starts cerializer and waits for it. Returns why it cannot be started.
-    fn rest(&mut self, listen: SocketAddr) -> Result<Option<String>, Interruption> {
+    fn start_cerializer(&mut self, listen: SocketAddr) -> Result<Option<String>, Interruption> {
         let plan = check_free(listen, "rest-port")
             .map_err(|taken| taken.to_string())
             .and_then(|()| self.cluster.planner.cerializer(listen, &self.cluster.nodes));
         match plan {
-            Ok(plan) => self.cluster.rest = Some(self.cluster.spawn(plan)?),
+            Ok(plan) => self.cluster.cerializer = Some(self.cluster.spawn(plan)?),
             Err(failure) => return Ok(Some(failure)),
         }
         self.quiet_until = Deadline::after(REPORT_INTERVAL);
@@ -171,7 +176,7 @@ impl Startup<'_> {
             Some(Event::Exited { pid, had_output }) => {
                 let (node, child) = match cluster.index_of(pid) {
                     Some(index) => (node::name(index), cluster.nodes[index].child_mut()),
-                    None => (CERIALIZER.to_owned(), cluster.rest.as_mut()),
+                    None => (CERIALIZER.to_owned(), cluster.cerializer.as_mut()),
                 };
                 let status = child.map(Child::wait).and_then(Result::err);
                 let status = status.unwrap_or_else(|| "exit status: 0".to_owned());

@@ -127,7 +127,7 @@ impl<'a> Supervisor<'a> {
 
     /// The process of `target`, or `None` if it is down.
     fn child(&mut self, target: Target) -> Result<Option<&mut Child>, String> {
-        let Target::Node(index) = target else { return Ok(self.cluster.rest.as_mut()) };
+        let Target::Node(index) = target else { return Ok(self.cluster.cerializer.as_mut()) };
         let name = node::name(index);
         match self.cluster.nodes.get_mut(index) {
             None => Err(format!("there is no {name}: `help` lists the nodes")),
@@ -166,7 +166,7 @@ impl<'a> Supervisor<'a> {
     fn start(&mut self, target: Target) -> Result<(), String> {
         let started = match target {
             Target::Node(index) => self.start_node(index),
-            Target::Rest => self.start_rest(),
+            Target::Cerializer => self.start_cerializer(),
         };
         let pid = started.map_err(|why| format!("cannot start {}: {why}", name(target)))?;
         self.starting.insert(target, Wait::begin());
@@ -191,13 +191,13 @@ impl<'a> Supervisor<'a> {
         Ok(pid)
     }
 
-    fn start_rest(&mut self) -> Result<u32, String> {
+    fn start_cerializer(&mut self) -> Result<u32, String> {
         let cluster = &mut *self.cluster;
-        let listen = cluster.planner.rest().ok_or("--rest-port 0 turns REST off")?;
+        let listen = cluster.planner.rest_address().ok_or("--rest-port 0 turns REST off")?;
         check_free(listen, "rest-port").map_err(|error| error.to_string())?;
         let plan = cluster.planner.cerializer(listen, &cluster.nodes)?;
         let child = cluster.spawn(plan).map_err(|error| error.to_string())?;
-        Ok(cluster.rest.insert(child).pid())
+        Ok(cluster.cerializer.insert(child).pid())
     }
 
     /// Replaces the node of that index, or appends the next one.
@@ -209,7 +209,7 @@ impl<'a> Supervisor<'a> {
     }
 
     fn child_exited(&mut self, pid: u32) {
-        let target = self.cluster.index_of(pid).map_or(Target::Rest, Target::Node);
+        let target = self.cluster.index_of(pid).map_or(Target::Cerializer, Target::Node);
         let Ok(Some(child)) = self.child(target) else { return };
         let exit = child.wait();
         self.stopping.remove(&target);
@@ -220,11 +220,11 @@ impl<'a> Supervisor<'a> {
         }
         match target {
             Target::Node(index) => self.node_exited(index, Some(exit.is_ok())),
-            Target::Rest => self.cluster.rest = None,
+            Target::Cerializer => self.cluster.cerializer = None,
         }
         if self.restarting.remove(&target) && self.cluster.nodes.iter().any(Node::is_up) {
             self.start(target).unwrap_or_else(|refusal| self.print(&refusal));
-        } else if target == Target::Rest {
+        } else if target == Target::Cerializer {
             self.print(
                 "REST is down; the nodes are not affected. Type `restart rest` to start it.",
             );
@@ -265,13 +265,13 @@ impl<'a> Supervisor<'a> {
         self.track_external_nodes();
         self.poll_outage();
         for (target, mut wait) in std::mem::take(&mut self.starting) {
-            let (health, addresses) = match (target, self.cluster.planner.rest()) {
+            let (health, addresses) = match (target, self.cluster.planner.rest_address()) {
                 (Target::Node(index), _) => {
                     let ports = self.cluster.nodes[index].ports;
                     (ports.admin(), text::addresses(ports))
                 }
-                (Target::Rest, Some(listen)) => (listen, format!("http://{listen}/")),
-                (Target::Rest, None) => continue,
+                (Target::Cerializer, Some(listen)) => (listen, format!("http://{listen}/")),
+                (Target::Cerializer, None) => continue,
             };
             let Some(reason) = probe::not_ready(health) else {
                 self.print(&format!("{} is ready: {addresses}", name(target)));
@@ -347,7 +347,7 @@ impl<'a> Supervisor<'a> {
 fn name(target: Target) -> String {
     match target {
         Target::Node(index) => node::name(index),
-        Target::Rest => CERIALIZER.to_owned(),
+        Target::Cerializer => CERIALIZER.to_owned(),
     }
 }
 

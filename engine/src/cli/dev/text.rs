@@ -28,7 +28,7 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     put!(text, "  redis-cli -p {} set greeting hello", first.client().port());
     put!(text, "  redis-cli -p {} get greeting", last.client().port());
     put!(text, "  redis-cli -c -p {} get greeting", first.cluster_client().port());
-    if let Some(rest) = cluster.planner.rest().filter(|_| cluster.rest.is_some()) {
+    if let Some(rest) = cluster.planner.rest_address().filter(|_| cluster.cerializer.is_some()) {
         put!(text, "  curl http://{rest}/v1/kv/greeting");
     }
     for command in ["status", "top", "ring", "locate greeting"] {
@@ -96,7 +96,7 @@ pub(super) fn help(cluster: &Cluster) -> String {
         };
         put!(text, "  {}  {}  {state}", node.name(), addresses(node.ports));
     }
-    if let (Some(listen), Some(child)) = (cluster.planner.rest(), &cluster.rest) {
+    if let (Some(listen), Some(child)) = (cluster.planner.rest_address(), &cluster.cerializer) {
         put!(text, "  cerializer  http://{listen}/  pid {}", child.pid());
     }
     let down = cluster.nodes.iter().filter(|node| !node.is_up());
