@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::fs::File;
-use std::hint::black_box;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
@@ -66,13 +65,9 @@ impl Token {
         format!("Bearer {}", self.0)
     }
 
-    /// Whether an `Authorization` value carries this token. Compares in constant time.
-    pub fn matches_header(&self, authorization: &str) -> bool {
-        let (scheme, given) = authorization.split_once(' ').unwrap_or_default();
-        let given = given.trim();
-        let pairs = given.bytes().zip(self.0.bytes());
-        let difference = pairs.fold(0, |bits, (one, other)| black_box(bits | (one ^ other)));
-        scheme.eq_ignore_ascii_case("bearer") && given.len() == self.0.len() && difference == 0
+    /// The token itself. Compare it only in constant time, and never print it.
+    pub fn secret(&self) -> &str {
+        &self.0
     }
 }
 

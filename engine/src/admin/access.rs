@@ -10,7 +10,7 @@ use hyper::header::{
 use hyper::{Request, StatusCode};
 use piccolo_admin_api::Token;
 use piccolo_admin_api::status::MemberStatus;
-use piccolo_http::host;
+use piccolo_http::{bearer, host};
 
 use super::reply::{Reply, problem};
 
@@ -71,7 +71,7 @@ impl Access {
 
 fn unauthorized<B>(request: &Request<B>, token: &Token) -> Option<Reply> {
     let detail = match request.headers().get(AUTHORIZATION).map(HeaderValue::to_str) {
-        Some(Ok(given)) if token.matches_header(given) => return None,
+        Some(Ok(given)) if bearer::carries(given.as_bytes(), token.secret()) => return None,
         Some(_) => "wrong token: send the token that the node read from --admin-token at startup",
         None => "a token is needed: give --admin-token FILE, or `Authorization: Bearer TOKEN`",
     };
