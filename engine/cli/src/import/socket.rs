@@ -5,7 +5,8 @@ use std::io::{self, BufWriter, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use piccolo_resp::{Reply, value};
+use piccolo_resp::Reply;
+use piccolo_resp::value::{self, NotAReply, Token};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,9 +60,10 @@ impl RespSocket {
     }
 
     pub(super) fn receive(&mut self) -> io::Result<&[u8]> {
+        let mut scanner = ReplyScanner::default();
         loop {
             let start = self.taken;
-            match value::skip(&self.received[start..]) {
+            match scanner.reply_length(&self.received[start..]) {
                 Ok(Some(bytes)) => {
                     self.taken += bytes;
                     return Ok(&self.received[start..self.taken]);
@@ -78,6 +80,32 @@ impl RespSocket {
         let bytes = self.stream.read(&mut chunk)?;
         self.received.extend_from_slice(&chunk[..bytes]);
         if bytes == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+    }
+}
+
+/// Finds the end of one RESP2 reply. It resumes where it stopped, since scanning from the start
+/// after each read would take quadratic time for a long array.
+#[derive(Default)]
+struct ReplyScanner {
+    scanned_bytes: usize,
+    /// Array elements that are announced and not scanned yet.
+    elements_left: u64,
+}
+
+impl ReplyScanner {
+    /// The length of the reply at the start of `bytes`; `None` if it is incomplete.
+    fn reply_length(&mut self, bytes: &[u8]) -> Result<Option<usize>, NotAReply> {
+        while let Some((token, length)) = value::first_token(&bytes[self.scanned_bytes..])? {
+            self.scanned_bytes += length;
+            if let Token::Array(elements) = token {
+                self.elements_left += u64::from(elements);
+            }
+            match self.elements_left.checked_sub(1) {
+                Some(left) => self.elements_left = left,
+                None => return Ok(Some(self.scanned_bytes)),
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -118,4 +146,31 @@ pub(super) fn error_code(reply: &[u8]) -> Option<&str> {
 pub(super) fn words(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(reply.get(1..).unwrap_or_default());
     text.trim_end().trim_end_matches('.').replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_ends_at_the_same_byte_however_it_arrives() {
+        for reply in
+            ["+OK\r\n", "*0\r\n", "*-1\r\n", "*3\r\n*0\r\n*2\r\n$2\r\n\r\n\r\n$-1\r\n:1\r\n"]
+        {
+            let mut scanner = ReplyScanner::default();
+            for cut in 0..reply.len() {
+                assert_eq!(scanner.reply_length(&reply.as_bytes()[..cut]), Ok(None), "{reply:?}");
+            }
+            let with_next = format!("{reply}:2\r\n");
+            assert_eq!(scanner.reply_length(with_next.as_bytes()), Ok(Some(reply.len())));
+        }
+        assert_eq!(ReplyScanner::default().reply_length(b"HTTP/1.1 400\r\n"), Err(NotAReply));
+    }
+
+    #[test]
+    fn complete_elements_are_not_scanned_again() {
+        let mut scanner = ReplyScanner::default();
+        assert_eq!(scanner.reply_length(b"*2\r\n:1\r\n:2"), Ok(None));
+        assert_eq!(scanner.reply_length(b"xxxxxxxx:2\r\n"), Ok(Some(12)));
+    }
 }
