@@ -1,19 +1,25 @@
-//! A minimal HTTP/1.1 client for the admin API: one request per connection, replies with a
-//! `Content-Length`, and limits on size and time.
+//! The HTTP client of the admin API: one request per connection, with limits on size and time.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use piccolo_admin_api::Token;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use ureq::http::Request;
+use ureq::http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH};
+use ureq::{Agent, Error};
 
 use super::deadline::Deadline;
 use super::error::CliError;
 use super::nodes::Nodes;
 
-/// Maximum size of a reply. The ring of 256 nodes takes some 2 MiB.
-const REPLY_BYTES_MAX: usize = 16 << 20;
+/// Maximum size of a reply's body. The ring of 256 nodes takes some 2 MiB.
+const REPLY_BYTES_MAX: u64 = 16 << 20;
+
+/// All but the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The default timeout of a whole request and its reply.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
@@ -105,72 +111,52 @@ fn exchange_with(
     timeout: Duration,
 ) -> Result<HttpResponse, CliError> {
     let deadline = Deadline::after(timeout);
-    let unreachable = |error: io::Error| unreachable(address, &error);
-    let mut stream = connect(address, deadline).map_err(unreachable)?;
-    // Send the IP address as `Host`: the node accepts that, whatever name the operator used.
-    let host = stream.peer_addr().map_err(unreachable)?;
-    let auth_header =
-        token.map_or_else(String::new, |of| format!("authorization: {}\r\n", of.bearer()));
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {host}\r\n{auth_header}connection: close\r\n\
-         content-length: 0\r\n\r\n"
-    );
-    // A node that exits while it replies counts as unreachable.
-    let bytes = stream
-        .write_all(request.as_bytes())
-        .and_then(|()| read_to_end(&mut stream, deadline))
-        .map_err(unreachable)?;
-    parse(&bytes).ok_or_else(|| not_a_node(address, "the reply is not valid HTTP".into()))
-}
-
-fn connect(address: &str, deadline: Deadline) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(ErrorKind::NotFound, "no such host");
-    for resolved in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&resolved, time_left(deadline)?) {
-            Ok(stream) => {
-                stream.set_write_timeout(Some(time_left(deadline)?))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
+    // Resolved here, so that `Host` is an IP address, which a node accepts whatever its name is.
+    let resolved = address.to_socket_addrs().map_err(|error| failure(address, error.into()))?;
+    let mut outcome = Err(Error::HostNotFound);
+    for socket_address in resolved {
+        outcome = send(token, method, socket_address, path, deadline);
+        if !outcome.as_ref().is_err_and(is_connect_error) {
+            break;
         }
     }
-    Err(last)
+    outcome.map_err(|error| failure(address, error))
 }
 
-fn read_to_end(stream: &mut TcpStream, deadline: Deadline) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut block = [0; 16 << 10];
-    loop {
-        stream.set_read_timeout(Some(time_left(deadline)?))?;
-        match stream.read(&mut block) {
-            Ok(0) => return Ok(bytes),
-            Ok(read) => bytes.extend(block.iter().take(read)),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-        if bytes.len() > REPLY_BYTES_MAX {
-            let reason = format!("a reply of more than {REPLY_BYTES_MAX} bytes");
-            return Err(io::Error::new(ErrorKind::InvalidData, reason));
-        }
+fn send(
+    token: Option<&Token>,
+    method: &str,
+    address: SocketAddr,
+    path: &str,
+    deadline: Deadline,
+) -> Result<HttpResponse, Error> {
+    let time_left = deadline.remaining().ok_or(Error::Timeout(ureq::Timeout::Global))?;
+    // The token must reach only the node: no proxy from the environment, and no redirects.
+    let config = Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(time_left))
+        .build();
+    let uri = format!("http://{address}{path}");
+    let mut request = Request::builder().method(method).uri(uri).header(CONNECTION, "close");
+    if matches!(method, "POST" | "PUT" | "PATCH") {
+        // A node refuses a chunked body, even an empty one.
+        request = request.header(CONTENT_LENGTH, 0);
     }
+    if let Some(token) = token {
+        request = request.header(AUTHORIZATION, token.bearer());
+    }
+    let mut response = config.new_agent().run(request.body(())?)?;
+    let body = response.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec()?;
+    Ok(HttpResponse { status: response.status().as_u16(), body })
 }
 
-fn time_left(deadline: Deadline) -> io::Result<Duration> {
-    deadline.remaining().ok_or_else(|| ErrorKind::TimedOut.into())
-}
-
-/// Parses a reply; `None` unless it is complete HTTP with a `Content-Length`.
-fn parse(bytes: &[u8]) -> Option<HttpResponse> {
-    let head_bytes = bytes.windows(4).position(|four| four == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(bytes.get(..head_bytes)?).ok()?;
-    let (first, headers) = head.split_once("\r\n").unwrap_or((head, ""));
-    let status = first.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
-    let length = headers.lines().find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>().ok())?
-    })?;
-    let body = bytes.get(head_bytes + 4..)?.get(..length)?;
-    Some(HttpResponse { status, body: body.to_vec() })
+/// Whether no connection was made, so that the host's next address can be tried.
+fn is_connect_error(error: &Error) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
+    let once_connected = [BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof];
+    matches!(error, Error::Io(error) if !once_connected.contains(&error.kind()))
 }
 
 /// The body, if the status is `wanted`; otherwise the node's message as an error.
@@ -193,23 +179,30 @@ fn not_a_node(address: &str, what: String) -> CliError {
     CliError::NotANode { address: address.into(), what }
 }
 
-fn unreachable(address: &str, error: &io::Error) -> CliError {
-    let closed = matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset);
-    let reason = match error.kind() {
-        ErrorKind::ConnectionRefused => "connection refused".into(),
-        ErrorKind::TimedOut | ErrorKind::WouldBlock => "timed out".into(),
-        _ => error.to_string(),
+fn failure(address: &str, error: Error) -> CliError {
+    let not_http = || not_a_node(address, "the reply is not valid HTTP".into());
+    let (reason, closed) = match error {
+        Error::Io(error) => match error.kind() {
+            ErrorKind::UnexpectedEof => return not_http(),
+            ErrorKind::ConnectionRefused => ("connection refused".into(), true),
+            ErrorKind::TimedOut | ErrorKind::WouldBlock => ("timed out".into(), false),
+            // A node that exits while it replies resets the connection.
+            kind => (error.to_string(), kind == ErrorKind::ConnectionReset),
+        },
+        Error::Protocol(_) | Error::LargeResponseHeader(..) | Error::BodyStalled => {
+            return not_http();
+        }
+        Error::Timeout(_) => ("timed out".into(), false),
+        Error::HostNotFound => ("no such host".into(), false),
+        Error::BodyExceedsLimit(bytes) => (format!("a reply of more than {bytes} bytes"), false),
+        error => (error.to_string(), false),
     };
     CliError::Unreachable { address: address.into(), reason, closed }
 }
 
-/// Percent-encodes `key` for a query: all but the unreserved characters of RFC 3986.
+/// Percent-encodes `key` for a path or a query.
 pub fn percent_encoded(key: &[u8]) -> String {
-    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    let escaped = |&byte: &u8| {
-        if is_unreserved(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }
-    };
-    key.iter().map(escaped).collect()
+    percent_encode(key, ESCAPED).to_string()
 }
 
 #[cfg(test)]

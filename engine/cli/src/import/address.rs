@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::fmt;
 
+use percent_encoding::percent_decode_str;
 use piccolo_program::value::is_host_and_port;
 use piccolo_schema::database::Database;
 
@@ -81,18 +82,7 @@ impl fmt::Display for Address {
 /// Lenient percent-decoding, since passwords are also pasted unescaped: a `%` without two hex
 /// digits is literal.
 fn decoded(text: &str) -> Vec<u8> {
-    let mut pieces = text.split('%');
-    let mut bytes = Vec::from(pieces.next().unwrap_or_default());
-    for piece in pieces {
-        let digit = |at| piece.chars().nth(at)?.to_digit(16);
-        let (byte, rest) = match digit(0).zip(digit(1)) {
-            Some((high, low)) => ((high << 4 | low) as u8, &piece[2..]),
-            None => (b'%', piece),
-        };
-        bytes.push(byte);
-        bytes.extend(rest.bytes());
-    }
-    bytes
+    percent_decode_str(text).collect()
 }
 
 #[cfg(test)]
