@@ -6,6 +6,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
+use indicatif::ProgressDrawTarget;
 use piccolo_admin_api::WATCH_LEAVE;
 use piccolo_admin_api::status::{MemberState, Status};
 
@@ -57,10 +58,7 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
         terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
     }
     http::post(admin, "/v1/node/leave", http::TIMEOUT)?;
-    let mut progress = Progress::new(terminal::supports_ansi());
-    let watched = watch(flags, &mut status, &mut progress, out);
-    progress.clear(out).map_err(CliError::Output)?;
-    watched?;
+    watch(flags, &mut status, out)?;
     outcome(&status)?;
     match flags.ask.output {
         Output::Json => write_json(out, &serde_json::json!({ "left": status.name })),
@@ -69,12 +67,8 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
 }
 
 /// Polls the node until it has finished or is gone. `status` is then the last that it sent.
-fn watch(
-    flags: &LeaveFlags,
-    status: &mut Status,
-    progress: &mut Progress,
-    out: &mut dyn Write,
-) -> Result<(), CliError> {
+fn watch(flags: &LeaveFlags, status: &mut Status, out: &mut dyn Write) -> Result<(), CliError> {
+    let mut progress = Progress::new(&status.name, ProgressDrawTarget::stdout());
     let path = format!("/v1/node?{WATCH_LEAVE}");
     let deadline = Deadline::after(Duration::from_secs(flags.wait));
     let mut silence = Deadline::after(SILENCE_MAX);

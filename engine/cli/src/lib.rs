@@ -22,6 +22,7 @@ pub mod moves;
 pub mod nodes;
 pub mod output;
 mod overview;
+mod progress_bar;
 pub mod recover;
 pub mod remove;
 pub mod ring;

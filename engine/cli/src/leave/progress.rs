@@ -2,11 +2,12 @@
 
 use std::io::{self, Write};
 
+use indicatif::{ProgressBar, ProgressDrawTarget};
 use piccolo_admin_api::status::Status;
 use piccolo_text::plural::count_phrase;
 
 use super::slots_left;
-use crate::output;
+use crate::{output, progress_bar};
 
 const BAR_COLUMNS: usize = 16;
 const LINE_EVERY_SECONDS: u64 = 5;
@@ -14,16 +15,10 @@ const LINE_EVERY_SECONDS: u64 = 5;
 /// Seconds of progress that an estimate of the remaining time needs.
 const ESTIMATE_AFTER_SECONDS: u64 = 5;
 
-const CLEAR_LINE: &str = "\r\x1b[K";
-
-/// A line that wraps cannot be redrawn, so the bar is cut at the edge of the terminal.
-const WRAP_OFF: &str = "\x1b[?7l";
-const WRAP_ON: &str = "\x1b[?7h";
-
 /// What has been shown of one leave. Times are the node's uptime in seconds.
 pub(super) struct Progress {
-    has_bar: bool,
-    is_drawn: bool,
+    /// Hidden unless the output is a terminal.
+    bar: ProgressBar,
     /// The highest number of remaining slots, and when it was first seen.
     start: (u32, u64),
     next_line: u64,
@@ -31,8 +26,10 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(has_bar: bool) -> Self {
-        Self { has_bar, is_drawn: false, start: (0, 0), next_line: 0, blocked_because: None }
+    pub(super) fn new(name: &str, terminal: ProgressDrawTarget) -> Self {
+        let bar = ProgressBar::with_draw_target(None, terminal);
+        let bar = progress_bar::styled(bar, &format!("{name}:"), BAR_COLUMNS);
+        Self { bar, start: (0, 0), next_line: 0, blocked_because: None }
     }
 
     pub(super) fn show(&mut self, status: &Status, out: &mut dyn Write) -> io::Result<()> {
@@ -40,42 +37,33 @@ impl Progress {
         if !status.leaving {
             return Ok(());
         }
-        self.is_drawn = self.has_bar;
         if slots_left(status) > self.start.0 {
             self.start = (slots_left(status), status.uptime_seconds);
         }
         let blocked = status.departure.as_ref().and_then(|of| of.blocked_because.clone());
-        self.clear(out)?;
         if let Some(reason) = blocked.as_ref().filter(|_| blocked != self.blocked_because) {
-            writeln!(out, "{} cannot leave yet, and keeps serving: {reason}", status.name)?;
+            let name = &status.name;
+            self.bar.suspend(|| {
+                writeln!(out, "{name} cannot leave yet, and keeps serving: {reason}")
+            })?;
         }
         self.blocked_because = blocked;
-        if self.has_bar {
-            write!(out, "{WRAP_OFF}{}{WRAP_ON}", self.line(status))?;
+        if !self.bar.is_hidden() {
+            let (total, left) = (self.start.0, slots_left(status));
+            progress_bar::draw(&self.bar, (total - left).into(), total.into(), self.text(status));
         } else if status.uptime_seconds >= self.next_line {
             self.next_line = status.uptime_seconds + LINE_EVERY_SECONDS;
-            writeln!(out, "{}", self.line(status))?;
+            writeln!(out, "{}: {}", status.name, self.text(status))?;
         }
         out.flush()
     }
 
-    /// Removes the bar, so that other text can follow.
-    pub(super) fn clear(&self, out: &mut dyn Write) -> io::Result<()> {
-        if self.is_drawn {
-            write!(out, "{CLEAR_LINE}")?;
-        }
-        out.flush()
-    }
-
-    fn line(&self, status: &Status) -> String {
+    fn text(&self, status: &Status) -> String {
         let ((total, since), left) = (self.start, slots_left(status));
         let done = u64::from(total - left);
-        let share = |of: u64| (done * of).checked_div(total.into()).unwrap_or(of);
-        let filled = "#".repeat(share(BAR_COLUMNS as u64) as usize);
-        let bar = if self.has_bar { format!("[{filled:.<BAR_COLUMNS$}] ") } else { String::new() };
+        let percent = (done * 100).checked_div(total.into()).unwrap_or(100);
         let slots = count_phrase(left as usize, "slot", "slots");
-        let mut parts =
-            vec![format!("{}: {bar}{}%, {slots} to hand over", status.name, share(100))];
+        let mut parts = vec![format!("{percent}%, {slots} to hand over")];
         // A large slot takes long, and only the byte count shows its progress.
         let sent: u64 = status.nodes.iter().map(|node| node.moves.bytes_done).sum();
         parts.extend((sent > 0).then(|| format!("{} sent", output::bytes(sent))));
@@ -90,6 +78,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
+    use indicatif::InMemoryTerm;
     use piccolo_admin_api::status::Departure;
 
     use super::*;
@@ -105,12 +94,12 @@ mod tests {
         }
     }
 
-    fn render(has_bar: bool, statuses: &[Status]) -> String {
-        let (mut progress, mut out) = (Progress::new(has_bar), Vec::new());
+    fn render(statuses: &[Status]) -> String {
+        let (mut progress, mut out) =
+            (Progress::new("anna", ProgressDrawTarget::hidden()), Vec::new());
         for status in statuses {
             progress.show(status, &mut out).unwrap();
         }
-        progress.clear(&mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -120,7 +109,7 @@ mod tests {
         blocked.departure.as_mut().unwrap().blocked_because = Some("why".into());
         let statuses = [leaving(400, 100), leaving(390, 101), leaving(300, 110)];
         assert_eq!(
-            render(false, &[&statuses[..], &[blocked.clone(), blocked]].concat()),
+            render(&[&statuses[..], &[blocked.clone(), blocked]].concat()),
             "anna: 0%, 400 slots to hand over\n\
              anna: 25%, 300 slots to hand over, 30 s left\n\
              anna cannot leave yet, and keeps serving: why\n"
@@ -129,8 +118,14 @@ mod tests {
 
     #[test]
     fn a_terminal_gets_one_bar_that_is_redrawn_and_removed() {
-        let text = render(true, &[leaving(400, 100), leaving(300, 101)]);
-        assert!(text.contains("anna: [####............] 25%, 300 slots to hand over"), "{text:?}");
-        assert!(!text.contains('\n') && text.ends_with("\r\x1b[K"), "{text:?}");
+        let screen = InMemoryTerm::new(5, 80);
+        let terminal = ProgressDrawTarget::term_like(Box::new(screen.clone()));
+        let (mut progress, mut out) = (Progress::new("anna", terminal), Vec::new());
+        for status in [leaving(400, 100), leaving(300, 101)] {
+            progress.show(&status, &mut out).unwrap();
+        }
+        assert_eq!(screen.contents(), "anna: [####............] 25%, 300 slots to hand over");
+        drop(progress);
+        assert_eq!((screen.contents(), out), (String::new(), Vec::new()));
     }
 }
