@@ -145,6 +145,9 @@ def test_a_node_that_is_away_is_logged_once_and_its_lost_keys_are_a_reset(capfd)
         assert until(PATIENCE, rest.is_up)
         rest.put("k", "v")
         assert brief(next(events)) == ("put", "k", "v")
+        # Another thread writes the log, which is complete only after a clean exit.
+        rest.process.terminate()
+        rest.process.wait(PATIENCE)
     log = capfd.readouterr().err
     assert log.count("Connection refused") == log.count("reachable again") == 1, log
 

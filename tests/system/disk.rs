@@ -112,7 +112,7 @@ fn control_characters_in_the_path_are_printed_as_escapes() {
     let (path, copy) = (data.to_str().unwrap(), data.join("copy"));
     let copy = copy.to_str().unwrap();
     for printed in [
-        node.running().printed(),
+        node.complete_log(),
         output(&["status", "--admin", &node.admin.0.to_string()]),
         output(&["backup", copy, "--data-dir", path]),
         output(&["backup", copy, "--data-dir", path]),
@@ -173,7 +173,7 @@ fn files_that_are_deleted_under_a_node_are_written_again() {
         let mut client = start(&mut node);
         assert_eq!(client.call(&["INCR", "lives"]).error(), None);
         let count = |printed: &str| printed.matches("disk accepts writes again").count();
-        let (before, recoveries) = (contents(&mut client), count(&node.running().printed()));
+        let (before, recoveries) = (contents(&mut client), count(&node.complete_log()));
         delete_files(&data, part);
         until(HANG_TIMEOUT, "the log is whole again", || {
             let printed = node.running().printed();

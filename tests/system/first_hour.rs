@@ -44,7 +44,7 @@ fn a_stopped_node_is_not_awaited_after_its_grace_and_can_be_removed() {
     assert_eq!(a.admin.members().unwrap()["b"], "left");
     b.start();
     b.wait_ready();
-    assert_eq!(a.running().printed().matches("a is ready for clients").count(), 1);
+    assert_eq!(a.complete_log().matches("a is ready for clients").count(), 1);
 }
 
 /// If `--drain 0` limited the leave, the node would exit at once.

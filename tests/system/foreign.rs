@@ -111,7 +111,7 @@ fn a_newcomer_between_two_clusters_harms_neither() {
     assert!(printed.contains("names members of two clusters"), "{printed}");
     for cluster in [&first, &second] {
         cluster.settle();
-        let printed = cluster.nodes[0].running().printed();
+        let printed = cluster.nodes[0].complete_log();
         assert!(!printed.contains("LOST"), "{printed}");
     }
 }

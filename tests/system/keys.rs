@@ -36,7 +36,7 @@ fn a_key_is_rotated_under_load_and_the_old_key_is_rejected() {
         ] {
             fs::write(&file, round).unwrap();
             for node in &cluster.nodes {
-                reload_key_file(node, "reloaded the cluster keys");
+                node.reload_key_file("reloaded the cluster keys");
                 let (seen, mark) = (&replies, replies.load(Ordering::Relaxed));
                 until(HANG_TIMEOUT, "the client works on", || {
                     let more = seen.load(Ordering::Relaxed) > mark + 100;
@@ -52,11 +52,12 @@ fn a_key_is_rotated_under_load_and_the_old_key_is_rejected() {
     cluster.settle();
     assert_old_key_is_rejected(&cluster);
     fs::write(&file, "no key at all").unwrap();
-    reload_key_file(&cluster.nodes[0], "the cluster keys are unchanged");
+    cluster.nodes[0].reload_key_file("the cluster keys are unchanged");
     sleep_for(FAILURE_DETECTION_TIME);
     cluster.settle();
     for node in &cluster.nodes {
-        let printed = node.running().printed();
+        // Waiting for a new line ensures that all earlier lines are written.
+        let printed = node.reload_key_file("the cluster keys are unchanged");
         assert!(!printed.contains(" is dead"), "{} lost somebody: {printed}", node.name);
     }
 }
@@ -92,11 +93,10 @@ fn assert_old_key_is_rejected(cluster: &Cluster) {
     let mut outsider = Node::new("stranger", &cluster.folder).flags(flags);
     outsider.start();
     outsider.running().wait_for_output("no cluster found yet");
-    let is_logged = cluster.nodes.iter().any(|node| {
-        let printed = node.running().printed();
-        printed.contains("is not signed with a key in --cluster-key")
+    until(HANG_TIMEOUT, "a member logs why the stranger is rejected", || {
+        let logs: String = cluster.nodes.iter().map(|node| node.running().printed()).collect();
+        logs.contains("is not signed with a key in --cluster-key").then_some(()).ok_or(logs)
     });
-    assert!(is_logged, "no member says why the stranger does not come in");
     for node in &cluster.nodes {
         assert!(!node.admin.members().unwrap().contains_key("stranger"), "{} knows it", node.name);
     }
@@ -114,17 +114,6 @@ fn write_and_read(client: &mut Client, stop: &AtomicBool, replies: &AtomicU64) {
             return;
         }
     }
-}
-
-/// Makes a node reload its key file, and waits until it logs the given text once more.
-#[track_caller]
-fn reload_key_file(node: &Node, message: &str) {
-    let count = || node.running().printed().matches(message).count();
-    let before = count();
-    node.running().signal("HUP");
-    until(HANG_TIMEOUT, "the node has read its file", || {
-        if count() > before { Ok(()) } else { Err(node.running().printed()) }
-    });
 }
 
 #[test]

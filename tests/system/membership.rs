@@ -78,7 +78,7 @@ fn assert_none_dead_for(cluster: &Cluster, time: Duration) {
 #[track_caller]
 fn assert_never_declared_dead(cluster: &Cluster, names: &[&str]) {
     for node in cluster.live() {
-        let printed = node.running().printed();
+        let printed = node.complete_log();
         assert!(!names.iter().any(|name| logs_death(&printed, name)), "{}: {printed}", node.name);
     }
 }

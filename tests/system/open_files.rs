@@ -21,7 +21,7 @@ fn a_flood_of_clients_leaves_descriptors_for_peers_and_operators() {
     crowded.wait_ready();
     let mut first = crowded.connect();
     assert_eq!(first.call(&["SET", "k", "v"]), Reply::ok());
-    let lines = crowded.running().printed().lines().count();
+    let lines = crowded.complete_log().lines().count();
     let held: Vec<TcpStream> =
         (0..CLIENTS).map(|_| TcpStream::connect(crowded.client).unwrap()).collect();
 
@@ -37,7 +37,7 @@ fn a_flood_of_clients_leaves_descriptors_for_peers_and_operators() {
     peer_node.start();
     peer_node.wait_ready();
     assert_eq!(peer_node.connect().call_retrying(&["GET", "k"]), Reply::bulk(b"v"));
-    let output = crowded.running().printed();
+    let output = crowded.complete_log();
     let about_files = output.lines().skip(lines).filter(|line| line.contains("connection")).count();
     assert!(about_files <= LINES_MAX, "{output}");
 

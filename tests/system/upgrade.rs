@@ -56,7 +56,7 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
     assert_eq!(try_features_of_0_2(&cluster.nodes[0]), served);
     let found = finish_without_error(&mut verify);
     for node in &cluster.nodes {
-        let printed = node.running().printed();
+        let printed = node.complete_log();
         assert!(!printed.contains("cannot be read"), "{}: {printed}", node.name);
     }
     show(&format!("upgrade: {} writes acknowledged\n", found["acknowledged"]));

@@ -175,6 +175,24 @@ impl Node {
     pub(crate) fn running(&self) -> &Process {
         self.process.as_ref().expect("the node runs")
     }
+
+    /// Sends SIGHUP, waits until the node logs `message` once more, and returns its log.
+    #[track_caller]
+    pub(crate) fn reload_key_file(&self, message: &str) -> String {
+        let before = self.running().printed().matches(message).count();
+        self.running().signal("HUP");
+        until(HANG_TIMEOUT, &format!("{} logs {message:?}", self.name), || {
+            let log = self.running().printed();
+            if log.matches(message).count() > before { Ok(log) } else { Err(log) }
+        })
+    }
+
+    /// Every line that a node without `--cluster-key` has logged so far. Its logger thread writes
+    /// lines late but in order, so this provokes one more line and waits for it.
+    #[track_caller]
+    pub(crate) fn complete_log(&self) -> String {
+        self.reload_key_file("SIGHUP: there is no --cluster-key")
+    }
 }
 
 /// The nodes of one test cluster.
