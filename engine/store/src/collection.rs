@@ -16,7 +16,7 @@ mod page;
 mod sequence;
 mod small;
 #[cfg(any(test, feature = "testing"))]
-pub mod steps;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod view;

@@ -118,7 +118,7 @@ fn number(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_store::collection::steps::steps_of;
+    use piccolo_store::collection::testing::steps_of;
 
     use super::*;
     use crate::tests::fixture::{slot, with_args};

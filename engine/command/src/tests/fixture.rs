@@ -20,6 +20,7 @@ pub(crate) struct Slot {
 }
 
 pub(crate) fn slot() -> Slot {
+    piccolo_store::collection::testing::use_small_pages();
     Slot {
         table: Tables::new(),
         now: UnixMillis(1_000_000),

@@ -1,8 +1,8 @@
-//! Tests of the cost of commands on large streams, in [steps](piccolo_store::collection::steps).
+//! Tests of the cost of commands on large streams, in [steps](piccolo_store::collection::testing).
 
 use piccolo_schema::ids::ClusterId;
 use piccolo_store::apply::apply;
-use piccolo_store::collection::steps::steps_of;
+use piccolo_store::collection::testing::steps_of;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::fixture::{Slot, slot};

@@ -109,6 +109,7 @@ struct Group {
 
 impl Group {
     fn new(database: u8) -> Self {
+        piccolo_store::collection::testing::use_small_pages();
         let mut group = Self {
             database: Database::new(database).unwrap(),
             scripts: Scripts::new(0, UnixMillis(0), Arc::default()),

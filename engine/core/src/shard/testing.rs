@@ -26,11 +26,13 @@ pub(super) const NO_REQUEST: ReturnAddress = ReturnAddress::Own(u64::MAX);
 
 /// The only shard of a node, in no cluster.
 pub(super) fn single_shard(me: NodeId, now: Now) -> Shard {
+    piccolo_store::collection::testing::use_small_pages();
     Shard::new(ShardConfig::single_shard(me), now)
 }
 
 /// Two shards of one node that together lead every slot, and have exchanged their routes.
 pub(super) fn pair(now: Now) -> [Shard; 2] {
+    piccolo_store::collection::testing::use_small_pages();
     let shared: Arc<[SharedCounters]> =
         [SharedCounters::default(), SharedCounters::default()].into();
     let mut shards =

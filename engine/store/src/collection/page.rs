@@ -7,7 +7,14 @@ use crate::hash::KeyHasher;
 use crate::prefetch::prefetch;
 
 /// The maximum number of elements in a page. A search reads half of them on average.
-const ELEMENTS_MAX: usize = if cfg!(test) { 4 } else { 32 };
+#[inline]
+fn elements_max() -> usize {
+    #[cfg(any(test, feature = "testing"))]
+    if let Some(limit) = super::testing::small_limit() {
+        return limit;
+    }
+    32
+}
 
 /// The maximum size of a page with several elements. A longer element gets its own page, so that
 /// changes to its neighbors do not copy it.
@@ -77,13 +84,13 @@ impl Page {
     pub(super) fn has_room(&self, replaced_bytes: usize, element: Element<'_>) -> bool {
         let kept_bytes = self.packed.len() - replaced_bytes;
         kept_bytes == 0
-            || (self.len < ELEMENTS_MAX || replaced_bytes > 0)
+            || (self.len < elements_max() || replaced_bytes > 0)
                 && kept_bytes + element.bytes() <= BYTES_MAX
     }
 
     /// Whether both pages together fill at most `1 / parts` of a page.
     pub(super) fn fits_with(&self, next: &Self, parts: usize) -> bool {
-        self.len + next.len <= ELEMENTS_MAX / parts
+        self.len + next.len <= elements_max() / parts
             && self.packed.len() + next.packed.len() <= BYTES_MAX / parts
     }
 

@@ -8,7 +8,14 @@ use super::element::{Element, PackedElements};
 use super::page::{Order, Page};
 
 /// The maximum number of pages in a block: 8 KiB of page headers.
-const PAGES_MAX: usize = if cfg!(test) { 4 } else { 256 };
+#[inline]
+fn pages_max() -> usize {
+    #[cfg(any(test, feature = "testing"))]
+    if let Some(limit) = super::testing::small_limit() {
+        return limit;
+    }
+    256
+}
 
 /// After removals, neighbors are merged when together they fill at most 1/this of the maximum, so
 /// that the result is far from being split again.
@@ -79,7 +86,7 @@ impl Sequence {
         is_before: impl Fn(Element<'_>) -> bool,
     ) -> (Location, Option<Element<'_>>) {
         #[cfg(any(test, feature = "testing"))]
-        super::steps::count();
+        super::testing::count_step();
         let Some((_, later)) = self.blocks.split_first() else { return Default::default() };
         let block = later.partition_point(|block| begins_before(&block.pages[0]));
         let pages = &self.blocks[block].pages;
@@ -141,7 +148,7 @@ impl Sequence {
     /// Inserts an element at a location, or overwrites the element there if `replaces` is set.
     pub(super) fn put(&mut self, location: Location, replaces: bool, element: Element<'_>) {
         #[cfg(any(test, feature = "testing"))]
-        super::steps::count();
+        super::testing::count_step();
         if self.blocks.is_empty() {
             self.blocks = vec![Block::default()];
             self.add_page(0, 0, Page::default());
@@ -176,7 +183,7 @@ impl Sequence {
         self.add_page(block, at, new_page);
         self.merge_pages(block, at, 1);
         let Block { len, pages } = &mut self.blocks[block];
-        if pages.len() > PAGES_MAX {
+        if pages.len() > pages_max() {
             let after = pages.split_off(pages.len() / 2);
             pages.shrink_to_fit();
             let next = Block { len: after.iter().map(|page| page.len).sum(), pages: after };
@@ -189,7 +196,7 @@ impl Sequence {
     /// removed.
     pub(super) fn cut(&mut self, location: Location, count_max: usize) -> usize {
         #[cfg(any(test, feature = "testing"))]
-        super::steps::count();
+        super::testing::count_step();
         let block = &mut self.blocks[location.block];
         let page = &mut block.pages[location.page];
         let mut kept = PackedElements(&page.packed[location.offset..]);
@@ -226,7 +233,7 @@ impl Sequence {
 
     fn merge_blocks(&mut self, at: usize) {
         let fit = |one: &Block, next: &Block| {
-            one.pages.len() + next.pages.len() <= PAGES_MAX / MERGE_DIVISOR
+            one.pages.len() + next.pages.len() <= pages_max() / MERGE_DIVISOR
         };
         if self.blocks[at].pages.is_empty() {
             self.blocks.remove(at);
@@ -294,7 +301,7 @@ mod tests {
                 assert!(page.len == 1 || page.fits_with(&Page::default(), 1));
             }
             for Block { len, pages } in &self.blocks {
-                assert!((1..=PAGES_MAX).contains(&pages.capacity()));
+                assert!((1..=pages_max()).contains(&pages.capacity()));
                 assert_eq!(*len, pages.iter().map(|page| page.len).sum::<usize>());
             }
             assert_eq!(self.len, pages().map(|page| page.len).sum::<usize>());
