@@ -2,6 +2,7 @@
 //!
 //! Each module below is re-exported by the module of the same path, so that old imports resolve.
 //! The aliases of methods are in the crate that defines their type.
+#![expect(unused_qualifications, reason = "each alias names its target in full")]
 
 use crate::config::Config;
 
