@@ -18,9 +18,8 @@ use std::time::Duration;
 use log::LevelFilter;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
-use tracing_log::{AsTrace, NormalizeEvent};
+use tracing_log::{AsTrace, LogTracer, NormalizeEvent};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
-use tracing_subscriber::util::SubscriberInitExt;
 
 pub use format::LogFormat;
 use queue::Queue;
@@ -54,7 +53,8 @@ pub fn start_nonblocking(level: LevelFilter, format: LogFormat) -> FlushGuard {
         // The program cannot start its other threads either, and will report that.
         install(level, LineLayer { format, output: write_blocking });
     } else if install(level, LineLayer { format, output: move |line| producer.push(line) }) {
-        flush_on_panic(QUEUE.get_or_init(|| queue));
+        QUEUE.get_or_init(|| queue);
+        flush_on_panic();
     }
     FlushGuard(())
 }
@@ -77,9 +77,12 @@ pub(crate) fn write_fatal(program: &str, message: &str, text: &str) -> bool {
     true
 }
 
-/// Installs the global subscriber, which also gets the records of crates that use `log`.
+/// Installs the global subscriber, which also gets the records of crates that use `log`. Does
+/// nothing if the program has a logger of its own.
 fn install(level: LevelFilter, layer: LineLayer<impl Fn(String) + Send + Sync + 'static>) -> bool {
-    tracing_subscriber::registry().with(layer).with(level.as_trace()).try_init().is_ok()
+    let subscriber = tracing_subscriber::registry().with(layer).with(level.as_trace());
+    LogTracer::init_with_filter(level).is_ok()
+        && tracing::subscriber::set_global_default(subscriber).is_ok()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the output of a `LineLayer`")]
@@ -88,23 +91,17 @@ fn write_blocking(line: String) {
     io::stderr().write_all(line.as_bytes()).unwrap_or_default();
 }
 
-/// A panic may abort the process without dropping the [`FlushGuard`].
-fn flush_on_panic(queue: &'static Queue) {
-    let previous = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
-        if queue.format == LogFormat::Json {
-            let thread = thread::current();
-            let mut message = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));
-            let backtrace = Backtrace::capture();
-            if backtrace.status() == BacktraceStatus::Captured {
-                write!(message, "\n{backtrace}").unwrap_or_default();
-            }
-            queue.push_fatal(LogFormat::Json.line(Level::ERROR, "panic", &message));
+/// Reports a panic through the queue. The process may abort without dropping the [`FlushGuard`],
+/// and the default hook would hang on a blocked standard error, which prevents the abort.
+fn flush_on_panic() {
+    panic::set_hook(Box::new(|panic| {
+        let thread = thread::current();
+        let mut message = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            write!(message, "\n{backtrace}").unwrap_or_default();
         }
-        // On a blocked standard error the previous hook would hang, and prevent the abort.
-        if queue.flush(FLUSH_TIMEOUT) && queue.format == LogFormat::Text {
-            previous(panic);
-        }
+        write_fatal("panic", &message, &format!("{message}\n"));
     }));
 }
 
@@ -236,6 +233,16 @@ mod tests {
             log::debug!("hidden");
         });
         assert_eq!(without_times(&lines), ["WARN  shown slot=7", "INFO  from log"]);
+    }
+
+    #[test]
+    fn a_program_with_its_own_logger_keeps_it() {
+        let lines = stderr_of(LogFormat::Text, |_| {
+            log::set_logger(log::logger()).unwrap();
+            start(LevelFilter::Info);
+            tracing::warn!("not on standard error");
+        });
+        assert!(lines.is_empty(), "{lines:?}");
     }
 
     #[test]

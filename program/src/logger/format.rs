@@ -53,9 +53,11 @@ impl LogFormat {
         matches.try_get_one(FLAG).ok().flatten().copied()
     }
 
-    /// Its line in a configuration file.
+    /// Its line in a configuration file. The default is a comment, because release 0.2.0 refuses
+    /// the key.
     pub fn to_toml(self) -> String {
-        format!("{FLAG} = \"{self}\"\n")
+        let comment = if self == Self::default() { "# " } else { "" };
+        format!("{comment}{FLAG} = \"{self}\"\n")
     }
 
     /// Formats a record with the current time, and ends it with a newline.
