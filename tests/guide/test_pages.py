@@ -93,7 +93,7 @@ def test_keys_come_from_redis_in_each_way(reader):
 
 
 def test_a_token_opens_the_admin_door(reader):
-    make, serve, _, status, health = examples("watching.md")[-1].splitlines()
+    make, serve, _, status, health = examples("monitoring.md")[-1].splitlines()
     reader.types(make)
     reader.starts(serve.replace("...", "--create"), ready=f"{status} --check")
     assert reader.types(status).startswith("OK")
@@ -102,10 +102,10 @@ def test_a_token_opens_the_admin_door(reader):
 
 def test_the_last_node_goes_on_after_recover(reader):
     recover = examples("operating.md")[-1]
-    doors = "--client {0}0 --cluster-client {0}1 --peer {0}2 --admin {0}3".format("127.0.0.1:701")
+    ports = "--client {0}0 --cluster-client {0}1 --peer {0}2 --admin {0}3".format("127.0.0.1:701")
     lost = reader.starts("piccolo serve --create")
     ready = "curl -f 127.0.0.1:7013/readyz"
-    reader.starts(f"piccolo serve --name last --join 127.0.0.1:7380 {doors}", ready)
+    reader.starts(f"piccolo serve --name last --join 127.0.0.1:7380 {ports}", ready)
     lost.kill()
     reader.awaits("piccolo members --admin 127.0.0.1:7013 | grep dead")
     reader.awaits(f"{recover} --yes")

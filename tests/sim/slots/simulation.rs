@@ -84,7 +84,7 @@ pub fn run_seed(seed: u64) -> Outcome {
         if simulation.world.time.chance(0.25) {
             simulation.world.network.conditions =
                 NetworkConditions::degraded(&mut simulation.world.time.rng);
-            simulation.log(0, "the weather is foul");
+            simulation.log(0, "the network is lossy");
         }
         simulation.resets_links = simulation.world.time.chance(0.3);
         simulation.inject_fault();

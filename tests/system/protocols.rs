@@ -24,7 +24,7 @@ const REST_RECORDS: usize = 10_000;
 #[test]
 #[ignore = "needs apt-cache, redis-cli, curl and python with redis-py"]
 fn records_round_trip_through_every_protocol() {
-    let cluster = Cluster::start("doors", 3, &[]);
+    let cluster = Cluster::start("protocols", 3, &[]);
     let records = dump(&cluster.folder, ALL_RECORDS);
     let [a, b, c] = [0, 1, 2].map(|at| &cluster.nodes[at]);
 

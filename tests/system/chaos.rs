@@ -27,8 +27,8 @@ fn mixed_faults_on_a_lossy_network_lose_nothing() {
     let logs = folder("cables");
     let _lossy_links: Vec<Process> =
         (0..NODES).map(|at| network.add_lossy_link(at, &logs)).collect();
-    let (mut cluster, _relays) = Cluster::in_namespaces("weather", &network, NODES);
-    let mut verify = verify(&cluster, "weather", &["--password", PASSWORD]);
+    let (mut cluster, _relays) = Cluster::in_namespaces("chaos", &network, NODES);
+    let mut verify = verify(&cluster, "chaos", &["--password", PASSWORD]);
     let clients =
         ConcurrentClients::start(cluster.nodes.iter().map(|node| node.client).collect(), 1);
 
@@ -50,7 +50,7 @@ fn mixed_faults_on_a_lossy_network_lose_nothing() {
     }
     let HistoryStats { calls, unknown, refused, unchecked_keys: (unchecked, keys) } = stats;
     show(&format!(
-        "weather: {} writes acknowledged, {} unknown, {} refused; {calls} calls on {keys} shared \
+        "chaos: {} writes acknowledged, {} unknown, {} refused; {calls} calls on {keys} shared \
          keys, {unknown} unknown, {refused} refused, {unchecked} keys too crowded to judge\n",
         found["acknowledged"], found["unknown"], found["refused"]
     ));
