@@ -9,10 +9,10 @@ pub use chunk::Chunk;
 pub use page_cursor::PageCursor;
 
 /// The target number of elements in one page or chunk.
-pub const CHUNK_ELEMENTS_AIM: usize = 512;
+pub const CHUNK_ELEMENTS_TARGET: usize = 512;
 
 /// The target size of one page or chunk, in bytes.
-pub const CHUNK_BYTES_AIM: usize = 512 << 10;
+pub const CHUNK_BYTES_TARGET: usize = 512 << 10;
 
 /// The type of a collection. The numbers appear on the wire and on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,13 +6,13 @@ use crate::collection::{Chunk, PageCursor};
 use crate::watch::{Poll, Step};
 
 pub(crate) mod collection {
-    #[deprecated = "renamed to `CHUNK_ELEMENTS_AIM`"]
+    #[deprecated = "renamed to `CHUNK_ELEMENTS_TARGET`"]
     #[doc(hidden)]
-    pub const PIECE_ELEMENTS_AIM: usize = crate::collection::CHUNK_ELEMENTS_AIM;
+    pub const PIECE_ELEMENTS_AIM: usize = crate::collection::CHUNK_ELEMENTS_TARGET;
 
-    #[deprecated = "renamed to `CHUNK_BYTES_AIM`"]
+    #[deprecated = "renamed to `CHUNK_BYTES_TARGET`"]
     #[doc(hidden)]
-    pub const PIECE_BYTES_AIM: usize = crate::collection::CHUNK_BYTES_AIM;
+    pub const PIECE_BYTES_AIM: usize = crate::collection::CHUNK_BYTES_TARGET;
 
     #[deprecated = "renamed to `Chunk`"]
     #[doc(hidden)]
@@ -39,6 +39,12 @@ pub(crate) mod features {
     #[deprecated = "renamed to `SUPPORTED`"]
     #[doc(hidden)]
     pub const SPOKEN: u64 = crate::features::SUPPORTED;
+}
+
+pub(crate) mod limits {
+    #[deprecated = "renamed to `FRAME_BYTES_TARGET`"]
+    #[doc(hidden)]
+    pub const FRAME_BYTES_AIM: usize = crate::limits::FRAME_BYTES_TARGET;
 }
 
 pub(crate) mod watch {

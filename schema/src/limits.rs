@@ -1,5 +1,7 @@
 //! Size limits of everything on the wire, with their reasons.
 
+pub use crate::deprecated::limits::*;
+
 /// The maximum key length. Redis allows 512 MiB, which is not used in practice, and a key is copied
 /// more often than a value.
 pub const KEY_BYTES_MAX: usize = 64 << 10;
@@ -23,10 +25,10 @@ pub const COMMAND_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10
 pub const COMMAND_ARGUMENTS_MAX: usize = i32::MAX as usize;
 
 /// The target size of a frame between nodes. A frame is larger only if a single item is.
-pub const FRAME_BYTES_AIM: usize = 256 << 10;
+pub const FRAME_BYTES_TARGET: usize = 256 << 10;
 
 /// The maximum size of a frame between nodes: the largest item plus overhead.
-pub const FRAME_BYTES_MAX: usize = COMMAND_BYTES_MAX + FRAME_BYTES_AIM + (64 << 10);
+pub const FRAME_BYTES_MAX: usize = COMMAND_BYTES_MAX + FRAME_BYTES_TARGET + (64 << 10);
 
 /// The maximum size of a request or reply between nodes, so that it fits a frame with its header.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
@@ -74,7 +76,7 @@ pub const VOTERS_MAX: usize = 5;
 /// Oldest and newest version of the protocol between nodes that this build speaks.
 pub const PROTOCOL: (u16, u16) = (1, 1);
 
-const _: () = assert!(ORDINARY_BYTES_MAX < FRAME_BYTES_AIM);
-const _: () = assert!(INLINE_BYTES_MAX < FRAME_BYTES_AIM);
+const _: () = assert!(ORDINARY_BYTES_MAX < FRAME_BYTES_TARGET);
+const _: () = assert!(INLINE_BYTES_MAX < FRAME_BYTES_TARGET);
 const _: () = assert!(BODY_BYTES_MAX > COMMAND_BYTES_MAX);
-const _: () = assert!(FRAME_BYTES_MAX > COMMAND_BYTES_MAX + FRAME_BYTES_AIM);
+const _: () = assert!(FRAME_BYTES_MAX > COMMAND_BYTES_MAX + FRAME_BYTES_TARGET);

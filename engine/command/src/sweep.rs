@@ -2,7 +2,7 @@
 //! commands that run them on one slot.
 
 use piccolo_resp::{Args, Reply, number};
-use piccolo_schema::limits::FRAME_BYTES_AIM;
+use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{Entry, WALK_BITS};
 
@@ -16,7 +16,7 @@ const SYNTAX: &str = "ERR syntax error";
 const SCAN_ENTRIES_MAX: usize = 4096;
 
 /// A SCAN step stops once its keys reach this many bytes, so that a page fits in one frame.
-const SCAN_BYTES_MAX: usize = FRAME_BYTES_AIM;
+const SCAN_BYTES_MAX: usize = FRAME_BYTES_TARGET;
 
 /// `SLOT.COUNT`: the number of entries, including expired entries that are not yet deleted.
 pub(super) fn count(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {

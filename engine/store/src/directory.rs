@@ -1,6 +1,6 @@
 //! The directory of a table with several parts, indexed by the top hash bits (extendible hashing).
 
-use super::part::{DEPTH_MAX, DROPPED_BYTES_AIM, ENTRIES_MAX, Part};
+use super::part::{DEPTH_MAX, DROPPED_BYTES_TARGET, ENTRIES_MAX, Part};
 
 /// The parts of a table, with one cell for each value of the top `depth` bits of the hash.
 ///
@@ -106,7 +106,7 @@ impl Directory {
         let (mut dropped, mut bytes) = (0, 0);
         while let Some(part) = self.cells.last_mut()
             && dropped < entries_max
-            && bytes < DROPPED_BYTES_AIM
+            && bytes < DROPPED_BYTES_TARGET
         {
             self.bucket_bytes -= part.bucket_bytes();
             let step = part.drop_step(entries_max - dropped);

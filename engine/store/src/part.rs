@@ -26,7 +26,7 @@ pub(super) const ENTRIES_MAX: u16 = 3072;
 pub(super) const DEPTH_MAX: u8 = 14;
 /// A step of lazy freeing stops after this many bytes, even with few entries: a collection consists
 /// of many allocations.
-pub(super) const DROPPED_BYTES_AIM: usize = 8 << 20;
+pub(super) const DROPPED_BYTES_TARGET: usize = 8 << 20;
 
 /// Entries whose hashes share their top bits.
 pub(super) struct Part {
@@ -204,7 +204,7 @@ impl Part {
         for handle in handles.take(entries_max) {
             dropped += 1;
             bytes += handle.bytes();
-            if bytes >= DROPPED_BYTES_AIM {
+            if bytes >= DROPPED_BYTES_TARGET {
                 break;
             }
         }

@@ -27,7 +27,7 @@ use incremental::IncrementalCheckpoint;
 /// but each block costs a wake-up of the writer thread.
 const BATCH_DELAY: Duration = Duration::from_millis(4);
 /// Size at which a block is sealed immediately.
-const BLOCK_BYTES_AIM: usize = 256 << 10;
+const BLOCK_BYTES_TARGET: usize = 256 << 10;
 /// Writes wait (backpressure) once the oldest non-durable change is this old.
 const LAG_MAX: Duration = Duration::from_secs(2);
 /// How long writes wait for a stalled disk before they are refused.
@@ -202,7 +202,7 @@ impl WalBuffer {
             let due = *self.due.get_or_insert(now.moment + BATCH_DELAY);
             if self.policy == SyncPolicy::Always
                 || due <= now.moment
-                || self.open_block.bytes.len() >= BLOCK_BYTES_AIM
+                || self.open_block.bytes.len() >= BLOCK_BYTES_TARGET
             {
                 self.seal();
             }
@@ -216,7 +216,7 @@ impl WalBuffer {
 
     #[inline]
     fn seal_if_full(&mut self) {
-        if self.open_block.bytes.len() >= BLOCK_BYTES_AIM {
+        if self.open_block.bytes.len() >= BLOCK_BYTES_TARGET {
             self.seal();
         }
     }
@@ -231,7 +231,7 @@ impl WalBuffer {
     fn seal(&mut self) {
         let Block { shard, block_seq, .. } = self.open_block;
         let bytes = self.open_block.bytes.len();
-        let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_AIM) / 8 * 9);
+        let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_TARGET) / 8 * 9);
         let block = std::mem::replace(&mut self.open_block, next);
         let (item_bytes, wall) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
         self.sealed.push_back(Block { item_bytes, wall, ..block });

@@ -1,6 +1,6 @@
 //! Reading a collection in pages.
 
-use super::{CHUNK_BYTES_AIM, CHUNK_ELEMENTS_AIM, Kind};
+use super::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Kind};
 
 /// The maximum factor by which the element count grows from one page to the next.
 const GROWTH_MAX: usize = 8;
@@ -18,7 +18,7 @@ pub struct PageCursor {
 impl PageCursor {
     /// A cursor at the start of a collection of about `bytes` bytes, as reported by `MEMORY USAGE`.
     pub fn new(kind: Kind, bytes: usize) -> Self {
-        let count = if bytes <= CHUNK_BYTES_AIM { CHUNK_ELEMENTS_AIM } else { 1 };
+        let count = if bytes <= CHUNK_BYTES_TARGET { CHUNK_ELEMENTS_TARGET } else { 1 };
         Self { kind, position: 0, count }
     }
 
@@ -42,8 +42,8 @@ impl PageCursor {
     pub fn advance(self, cursor: Option<u64>, strings: &[&[u8]]) -> Option<Self> {
         let is_last = cursor.map_or(strings.len() < self.count, |cursor| cursor == 0);
         let bytes: usize = strings.iter().map(|string| string.len()).sum();
-        let fitting = self.count * CHUNK_BYTES_AIM / bytes.max(1);
-        let count = fitting.clamp(1, CHUNK_ELEMENTS_AIM.min(self.count * GROWTH_MAX));
+        let fitting = self.count * CHUNK_BYTES_TARGET / bytes.max(1);
+        let count = fitting.clamp(1, CHUNK_ELEMENTS_TARGET.min(self.count * GROWTH_MAX));
         let position = cursor.unwrap_or_else(|| self.position + strings.len() as u64);
         (!is_last).then_some(Self { position, count, ..self })
     }

@@ -11,7 +11,7 @@ use super::{Answer, Condition, Entry, Expiry, GetKind, Op, Reply, Request, Set, 
 use crate::database::Database;
 use crate::framing;
 use crate::kv_capnp as wire;
-use crate::limits::{FRAME_BYTES_AIM, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
+use crate::limits::{FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
 
 /// The requests of one turn, buffered until they are written as a frame.
 #[derive(Debug, Default)]
@@ -232,7 +232,8 @@ impl Payloads {
 
     /// Whether a frame with `items` messages has no room for another message of `bytes` bytes.
     fn is_full(&self, bytes: usize, items: usize) -> bool {
-        self.bytes.len() + HEAD_BYTES * items + bytes > FRAME_BYTES_AIM || items >= FRAME_ITEMS_MAX
+        self.bytes.len() + HEAD_BYTES * items + bytes > FRAME_BYTES_TARGET
+            || items >= FRAME_ITEMS_MAX
     }
 
     fn clear(&mut self) {

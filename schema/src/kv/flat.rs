@@ -13,7 +13,7 @@ use crate::limits::INLINE_BYTES_MAX;
 pub(super) const RUN_MIN: usize = 16;
 
 /// The size at which a flat frame is full. It stays in the CPU cache from one copy to the next.
-const FLAT_FRAME_BYTES_AIM: usize = 32 << 10;
+const FLAT_FRAME_BYTES_TARGET: usize = 32 << 10;
 
 /// The buffered rows of the next flat frame.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl<R> FlatRun<R> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes() >= FLAT_FRAME_BYTES_AIM
+        self.bytes() >= FLAT_FRAME_BYTES_TARGET
     }
 
     fn bytes(&self) -> usize {

@@ -1,7 +1,7 @@
 mod flat;
 
 use super::*;
-use crate::limits::{FRAME_BYTES_AIM, FRAME_BYTES_MAX, INLINE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{FRAME_BYTES_MAX, FRAME_BYTES_TARGET, INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use proptest::prelude::*;
 
 /// The owned data of one generated request or reply.
@@ -276,7 +276,7 @@ fn hello_welcome_and_refusal_arrive() {
 #[test]
 fn a_large_turn_is_cut_into_frames() {
     let (mut batch, mut buffer) = (RequestBatch::default(), Vec::new());
-    let value = vec![b'x'; FRAME_BYTES_AIM / 5];
+    let value = vec![b'x'; FRAME_BYTES_TARGET / 5];
     for id in 0..100 {
         let set = Set {
             value: Value::Here(&value),

@@ -8,7 +8,7 @@ use super::{Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, Request, Requ
 use crate::database::Database;
 use crate::framing;
 use crate::ids::{Slot, Term, Version};
-use crate::limits::FRAME_BYTES_AIM;
+use crate::limits::FRAME_BYTES_TARGET;
 use crate::peer_capnp as wire;
 use crate::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
 
@@ -86,7 +86,7 @@ impl Batch {
             && self.parts.is_empty()
     }
 
-    /// The approximate size of the batch, for comparing with `FRAME_BYTES_AIM`.
+    /// The approximate size of the batch, for comparing with `FRAME_BYTES_TARGET`.
     pub fn bytes(&self) -> usize {
         self.arena.len()
             + self.slot_bytes
@@ -153,7 +153,7 @@ impl Batch {
     }
 
     /// Appends the batch to `buffer` and clears it. It is one frame, or several if it exceeds
-    /// [`FRAME_BYTES_AIM`]. An empty batch writes nothing.
+    /// [`FRAME_BYTES_TARGET`]. An empty batch writes nothing.
     pub fn write(&mut self, buffer: &mut Vec<u8>) {
         if self.is_empty() {
             return;
@@ -174,7 +174,7 @@ impl Batch {
         let mut bytes = 0;
         let mut take = |next: &mut usize, sizes: &mut dyn Iterator<Item = usize>| {
             for size in sizes {
-                if bytes > 0 && bytes + size > FRAME_BYTES_AIM {
+                if bytes > 0 && bytes + size > FRAME_BYTES_TARGET {
                     return;
                 }
                 bytes += size;
@@ -205,7 +205,7 @@ impl Batch {
         scratch: &mut Vec<u8>,
         buffer: &mut Vec<u8>,
     ) {
-        let words = self.bytes().min(FRAME_BYTES_AIM) / 8 + 32;
+        let words = self.bytes().min(FRAME_BYTES_TARGET) / 8 + 32;
         scratch.resize(scratch.len().max(words * 8), 0);
         let mut message = Builder::new(ScratchSpaceHeapAllocator::new(&mut scratch[..words * 8]));
         let frame = message.init_root::<wire::frame::Builder<'_>>();
@@ -318,7 +318,7 @@ impl Batch {
         self.fetches.clear();
         self.parts.clear();
         // Do not retain the memory of one huge value forever.
-        self.arena.shrink_to(4 * FRAME_BYTES_AIM);
+        self.arena.shrink_to(4 * FRAME_BYTES_TARGET);
         if self.scratch.len() > SCRATCH_BYTES_KEPT {
             self.scratch = Vec::new();
         }
@@ -516,7 +516,7 @@ mod tests {
     #[test]
     fn a_large_turn_is_written_as_several_frames() {
         let mut batch = Batch::default();
-        let large = vec![b'x'; FRAME_BYTES_AIM * 3 / 5];
+        let large = vec![b'x'; FRAME_BYTES_TARGET * 3 / 5];
         for id in 0..20 {
             let (kind, slot) = (RequestKind::Command, Slot::default());
             let body = if id % 3 == 0 { &large[..] } else { b"small" };
@@ -545,7 +545,7 @@ mod tests {
         let (mut offers, mut fetches, mut parts) = (Vec::new(), Vec::new(), Vec::new());
         while at < buffer.len() {
             let bytes = frame_bytes(&buffer[at..]).unwrap().unwrap();
-            assert!(bytes < FRAME_BYTES_AIM + 4096);
+            assert!(bytes < FRAME_BYTES_TARGET + 4096);
             read(&buffer[at..at + bytes], &mut Arena::default(), |item| match item {
                 Item::Request(request) => requests.push((request.id, request.body.len())),
                 Item::Reply(id, Outcome::Done(body)) => replies.push((id, body.len())),

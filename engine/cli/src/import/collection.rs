@@ -1,7 +1,7 @@
 //! Writes a hash, list, set or sorted set to the target in chunks.
 
 use piccolo_resp::value;
-use piccolo_schema::collection::{CHUNK_BYTES_AIM, CHUNK_ELEMENTS_AIM, Chunk, Kind};
+use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Chunk, Kind};
 
 use super::error::ImportError;
 use super::progress::unix_millis;
@@ -40,7 +40,8 @@ impl<'a> Collection<'a> {
         if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
             self.skip_as_too_long();
         }
-        let is_full = self.elements() >= CHUNK_ELEMENTS_AIM || self.bytes + bytes > CHUNK_BYTES_AIM;
+        let is_full =
+            self.elements() >= CHUNK_ELEMENTS_TARGET || self.bytes + bytes > CHUNK_BYTES_TARGET;
         if is_full && self.is_wanted() && !self.strings.is_empty() {
             self.write_chunk()?;
         }

@@ -11,10 +11,10 @@ use super::error::ImportError;
 use super::progress::{Progress, unix_millis};
 use super::socket::{Request, command, error_code, words};
 use super::summary::SkipReason;
-use super::target::{BATCH_BYTES_AIM, Target};
+use super::target::{BATCH_BYTES_TARGET, Target};
 
 /// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
-const PAGE_KEYS_AIM: &[u8] = b"1000";
+const PAGE_KEYS_TARGET: &[u8] = b"1000";
 /// The replies of `PTTL` and `PEXPIRETIME` for a key without a TTL, and for a missing key.
 const TTL_NONE: i64 = -1;
 const TTL_KEY_MISSING: i64 = -2;
@@ -50,7 +50,7 @@ impl<'a> Scan<'a> {
                 b"SCAN",
                 cursor.to_string().as_bytes(),
                 b"COUNT",
-                PAGE_KEYS_AIM,
+                PAGE_KEYS_TARGET,
             ])?;
             let (next, keys) = page(&reply).ok_or_else(|| self.source.unexpected(&reply))?;
             self.copy_page(&keys)?;
@@ -75,7 +75,7 @@ impl<'a> Scan<'a> {
                 None if error_code(&reply) == Some("WRONGTYPE") => others.push(key),
                 None => return Err(self.source.unexpected(&reply)),
             }
-            if bytes >= BATCH_BYTES_AIM {
+            if bytes >= BATCH_BYTES_TARGET {
                 self.copy_strings(&std::mem::take(&mut strings))?;
                 bytes = 0;
             }
@@ -115,7 +115,7 @@ impl<'a> Scan<'a> {
             match (kind_of(&reply), reply.as_slice()) {
                 (Some(kind), _) if self.fits(key, 0) => {
                     collections.push((key, kind, PageCursor::new(kind, size)));
-                    bytes += size.min(BATCH_BYTES_AIM);
+                    bytes += size.min(BATCH_BYTES_TARGET);
                 }
                 (Some(_), _) => {
                     self.target.skip(SkipReason::TooLong(self.target.string_bytes_max));
@@ -125,7 +125,7 @@ impl<'a> Scan<'a> {
                 (_, [b'+', ..]) => self.target.skip(SkipReason::Type(words(&reply))),
                 _ => return Err(self.source.unexpected(&reply)),
             }
-            if bytes >= BATCH_BYTES_AIM {
+            if bytes >= BATCH_BYTES_TARGET {
                 self.copy_collections(&std::mem::take(&mut collections))?;
                 bytes = 0;
             }

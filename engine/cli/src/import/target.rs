@@ -15,9 +15,9 @@ use super::socket::{Request, command, error_code};
 use super::summary::{SkipReason, Summary};
 
 /// A batch is sent whole before any reply is read, so this is half of a node's pipeline limit.
-const BATCH_COMMANDS_AIM: usize = 2048;
+const BATCH_COMMANDS_TARGET: usize = 2048;
 /// A batch ends with the key that brings it to this size.
-pub(super) const BATCH_BYTES_AIM: usize = 1 << 20;
+pub(super) const BATCH_BYTES_TARGET: usize = 1 << 20;
 
 pub(super) struct Target {
     pub(super) summary: Summary,
@@ -159,7 +159,7 @@ impl Target {
         self.batch.push(request);
         self.summary.expiring += usize::from(expires);
         let is_full =
-            self.batch_commands >= BATCH_COMMANDS_AIM || self.batch_bytes >= BATCH_BYTES_AIM;
+            self.batch_commands >= BATCH_COMMANDS_TARGET || self.batch_bytes >= BATCH_BYTES_TARGET;
         if is_full { self.flush() } else { Ok(()) }
     }
 

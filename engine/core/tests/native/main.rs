@@ -15,7 +15,7 @@ use piccolo_schema::kv::{
     self, Answer, Condition, Expiry, Extent, GetKind, Hello, Item, Op, PREFACE, Reply, Request,
     RequestBatch, Scan, Set, Value,
 };
-use piccolo_schema::limits::{FRAME_BYTES_AIM, FRAME_BYTES_MAX};
+use piccolo_schema::limits::{FRAME_BYTES_MAX, FRAME_BYTES_TARGET};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
 #[test]
@@ -107,7 +107,7 @@ fn a_page_of_long_keys_stays_far_below_the_longest_frame() {
         let mut bytes = Vec::new();
         kv::write_request(&Request { id: 1, key: b"", op: Op::Scan(scan) }, &mut bytes);
         let received = client.exchange(&bytes);
-        assert!(received.len() < 3 * FRAME_BYTES_AIM, "{} bytes", received.len());
+        assert!(received.len() < 3 * FRAME_BYTES_TARGET, "{} bytes", received.len());
         for_each_item(&received, |item, _| {
             let Item::Reply(Reply { answer: Answer::Page { cursor: next, keys }, .. }) = item
             else {

@@ -138,11 +138,11 @@ impl<'a> Collection<'a> {
     }
 
     /// Appends operations that recreate the elements from place `from` on, until `to` holds
-    /// `bytes_aim` bytes. Returns the next place, never 0; `None` at the end.
-    pub(crate) fn write(self, from: u64, bytes_aim: usize, to: &mut Vec<u8>) -> Option<u64> {
+    /// `bytes_target` bytes. Returns the next place, never 0; `None` at the end.
+    pub(crate) fn write(self, from: u64, bytes_target: usize, to: &mut Vec<u8>) -> Option<u64> {
         self.walk(from, |operation| {
             operation.write(to);
-            to.len() < bytes_aim
+            to.len() < bytes_target
         })
     }
 

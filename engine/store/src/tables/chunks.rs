@@ -13,20 +13,21 @@ use crate::record::{Alter, Record};
 use crate::{Entry, KeyHasher, SlotTable};
 
 impl Tables {
-    /// Appends about `bytes_aim` bytes of records, from all databases. Returns the cursor of the
+    /// Appends about `bytes_target` bytes of records, from all databases. Returns the cursor of the
     /// next chunk; `None` at the end.
     pub fn write_chunk(
         &self,
         hasher: &KeyHasher,
         from: Cursor,
-        bytes_aim: usize,
+        bytes_target: usize,
         to: &mut Vec<u8>,
     ) -> Option<Cursor> {
-        let mut chunk = Chunk { hasher, bytes_aim, to, operations: Vec::new(), unfinished: None };
+        let mut chunk =
+            Chunk { hasher, bytes_target, to, operations: Vec::new(), unfinished: None };
         let end = if from.place > 0 {
             self.iter().for_each(|source| chunk.resume_collections(source, from));
             Some(from.below)
-        } else if from.below == 0 && self.bytes() <= bytes_aim {
+        } else if from.below == 0 && self.bytes() <= bytes_target {
             self.iter()
                 .for_each(|source| source.1.visit_all(|entry| chunk.write(source, entry, None)));
             None
@@ -37,7 +38,7 @@ impl Tables {
                     entry,
                     hash.checked_add(1).map(Cursor::from),
                 );
-                chunk.to.len() < bytes_aim
+                chunk.to.len() < bytes_target
             })
         } else {
             self.write_all_tables(&mut chunk, from.below)
@@ -47,7 +48,7 @@ impl Tables {
 
     /// Writes the entries of several tables up to a common hash, and returns that hash.
     fn write_all_tables(&self, chunk: &mut Chunk<'_>, from: u64) -> Option<u64> {
-        let (hasher, share) = (chunk.hasher, chunk.bytes_aim / self.iter().count());
+        let (hasher, share) = (chunk.hasher, chunk.bytes_target / self.iter().count());
         let end = self.iter().filter_map(|(_, table)| hash_after(table, hasher, from, share)).min();
         for source in self.iter() {
             source.1.walk(hasher, from, |hash, entry| {
@@ -91,7 +92,7 @@ type Source<'a> = (Database, &'a SlotTable);
 /// A chunk that is being written.
 struct Chunk<'a> {
     hasher: &'a KeyHasher,
-    bytes_aim: usize,
+    bytes_target: usize,
     to: &'a mut Vec<u8>,
     operations: Vec<u8>,
     /// Where to resume the collections that did not fit. Their keys share one hash, as the same key
@@ -107,10 +108,10 @@ impl Chunk<'_> {
         let Some(collection) = collection_of(table, self.hasher, entry) else {
             return Record::Put(entry).write_in(database, self.to);
         };
-        let (from, bytes_aim) =
-            inside.map_or((0, usize::MAX), |cursor| (cursor.place, self.bytes_aim));
+        let (from, bytes_target) =
+            inside.map_or((0, usize::MAX), |cursor| (cursor.place, self.bytes_target));
         self.operations.clear();
-        let next = collection.write(from, bytes_aim, &mut self.operations);
+        let next = collection.write(from, bytes_target, &mut self.operations);
         alter_record(entry, collection, &self.operations).write_in(database, self.to);
         let next = inside.zip(next).map(|(cursor, place)| Cursor { place, ..cursor });
         self.unfinished = self.unfinished.into_iter().chain(next).min();

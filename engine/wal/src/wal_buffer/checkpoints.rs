@@ -6,12 +6,12 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::incremental::IncrementalCheckpoint;
-use super::{BATCH_DELAY, BLOCK_BYTES_AIM, WalBuffer};
+use super::{BATCH_DELAY, BLOCK_BYTES_TARGET, WalBuffer};
 use crate::item::WalItem;
 use crate::position::{SlotSource, SlotState};
 
 /// Target size of one checkpoint chunk.
-pub(super) const CHUNK_BYTES_AIM: usize = 64 << 10;
+pub(super) const CHUNK_BYTES_TARGET: usize = 64 << 10;
 /// Checkpoint bytes written per byte of changes, so that a rewrite finishes under any write load.
 const CHECKPOINT_BYTES_PER_CHANGE_BYTE: usize = 2;
 /// Checkpoint bytes written per [`BATCH_DELAY`] when nothing changes: about 30 MB/s.
@@ -37,7 +37,7 @@ impl Rewrite {
     }
 
     pub(super) fn deadline(&self, now: Moment) -> Moment {
-        if self.owed_bytes >= CHUNK_BYTES_AIM { now } else { self.due }
+        if self.owed_bytes >= CHUNK_BYTES_TARGET { now } else { self.due }
     }
 }
 
@@ -133,7 +133,7 @@ impl WalBuffer {
         self.seal_if_full();
         let SlotState { slot, position, table } = *state;
         let (before, records) = (self.open_block.bytes.len(), &mut self.chunk);
-        let next = table.write_chunk(&self.hasher, from, CHUNK_BYTES_AIM, records);
+        let next = table.write_chunk(&self.hasher, from, CHUNK_BYTES_TARGET, records);
         if !records.is_empty() {
             WalItem::Chunk { cursor: next.map_or(u64::MAX, |next| next.below), records }
                 .write(slot, &mut self.open_block.bytes);
@@ -142,7 +142,7 @@ impl WalBuffer {
             WalItem::CheckpointEnd(position).write(slot, &mut self.open_block.bytes);
         }
         records.clear();
-        records.shrink_to(2 * CHUNK_BYTES_AIM);
+        records.shrink_to(2 * CHUNK_BYTES_TARGET);
         let bytes = self.open_block.bytes.len() - before;
         self.open_block.checkpoint_bytes += bytes;
         (next, bytes)
@@ -164,7 +164,7 @@ impl WalBuffer {
     /// Writes checkpoints of the next unlogged slots.
     pub(super) fn catch_up(&mut self, slots: &impl SlotSource) {
         let (mut written, mut from) = (0, 0);
-        while written < BLOCK_BYTES_AIM
+        while written < BLOCK_BYTES_TARGET
             && self.has_small_unlogged_slots()
             && self.has_spare_capacity()
             && let Some(slot) = self.unlogged.first_from(from)
@@ -181,7 +181,7 @@ impl WalBuffer {
                 None => self.unlogged.remove(slot),
             }
         }
-        self.write_incremental_checkpoint(slots, BLOCK_BYTES_AIM.saturating_sub(written));
+        self.write_incremental_checkpoint(slots, BLOCK_BYTES_TARGET.saturating_sub(written));
     }
 
     /// Whether any unlogged slot is small enough to checkpoint in one turn.
@@ -205,7 +205,7 @@ impl WalBuffer {
             }
         }
         let mut written = 0;
-        while rewrite.owed_bytes >= CHUNK_BYTES_AIM && written < BLOCK_BYTES_AIM {
+        while rewrite.owed_bytes >= CHUNK_BYTES_TARGET && written < BLOCK_BYTES_TARGET {
             let Some(slot) = slots.slot_at(rewrite.slot_index) else {
                 (self.open_block.ends_rewrite, self.rewrite) = (true, None);
                 self.rewritten.clear();

@@ -12,7 +12,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use piccolo_store::record;
 
-use super::checkpoints::CHUNK_BYTES_AIM;
+use super::checkpoints::CHUNK_BYTES_TARGET;
 use super::{LAG_MAX, WalBuffer};
 use crate::item::WalItem;
 use crate::position::{SlotSource, SlotState};
@@ -54,7 +54,7 @@ impl IncrementalCheckpoint {
 
     /// Whether the next chunk must be written even if the disk is busy.
     pub(super) fn owes_chunk(&self) -> bool {
-        self.progress.is_some_and(|progress| progress.owed_bytes >= CHUNK_BYTES_AIM)
+        self.progress.is_some_and(|progress| progress.owed_bytes >= CHUNK_BYTES_TARGET)
     }
 
     pub(super) fn cursor(&self) -> Option<Cursor> {
@@ -177,18 +177,18 @@ impl WalBuffer {
         }
     }
 
-    /// Writes about `bytes_aim` bytes of the checkpoint with the highest priority.
+    /// Writes about `bytes_target` bytes of the checkpoint with the highest priority.
     pub(super) fn write_incremental_checkpoint(
         &mut self,
         slots: &impl SlotSource,
-        bytes_aim: usize,
+        bytes_target: usize,
     ) {
         let due = self.incremental_checkpoints.iter().filter(|(_, it)| self.may_write(it));
         let first = due.min_by_key(|(_, it)| (!it.is_urgent, it.progress.is_none()));
         let Some((&slot, _)) = first else { return };
         let Some(state) = slots.state(slot) else { return self.reset_slot(slot) };
         let mut written = 0;
-        while written < bytes_aim
+        while written < bytes_target
             && self.incremental_checkpoints.get(&slot).is_some_and(|it| self.may_write(it))
         {
             written += self.write_incremental_chunk(&state);

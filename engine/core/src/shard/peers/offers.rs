@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use piccolo_schema::limits::FRAME_BYTES_AIM;
+use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::link::{Batch, Fetch, Offer};
 use piccolo_schema::long_value::LongValue;
 
@@ -19,7 +19,7 @@ pub(crate) const AHEAD_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes in one chunk of a long reply: one frame's worth, so that other requests are answered in
 /// between.
-const CHUNK_BYTES: usize = FRAME_BYTES_AIM;
+const CHUNK_BYTES: usize = FRAME_BYTES_TARGET;
 
 /// The long replies of a link.
 #[derive(Debug, Default)]

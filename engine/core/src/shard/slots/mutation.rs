@@ -6,7 +6,7 @@ use std::ops::Range;
 use piccolo_command::script::Scripts;
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::ids::{Era, NodeId, Version};
-use piccolo_schema::limits::FRAME_BYTES_AIM;
+use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
 use piccolo_store::apply::apply;
 use piccolo_store::keyspace::Keyspace;
@@ -201,7 +201,7 @@ impl Slots {
                     group.abort_snapshot(node);
                     continue;
                 };
-                while let Some(bytes) = record::split_offset(&passed_records, FRAME_BYTES_AIM) {
+                while let Some(bytes) = record::split_offset(&passed_records, FRAME_BYTES_TARGET) {
                     group.send_snapshot_chunk(
                         node,
                         passed_records.split_to(bytes),

@@ -10,7 +10,7 @@ use piccolo_resp::number::parse_u64;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::limits::FRAME_BYTES_AIM;
+use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
@@ -26,7 +26,7 @@ const SCAN_SLOTS_MAX: u16 = 1024;
 
 /// Bytes of keys at which a SCAN page includes no further slot, whatever COUNT is. Far below the
 /// frame limit.
-const PAGE_BYTES_MAX: usize = FRAME_BYTES_AIM;
+const PAGE_BYTES_MAX: usize = FRAME_BYTES_TARGET;
 
 /// The command that a sweep executes.
 #[derive(Debug)]

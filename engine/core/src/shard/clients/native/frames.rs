@@ -5,7 +5,7 @@ use piccolo_schema::kv::{
     Extent, Hello, Item, Malformed, PREFACE, PROTOCOL, Reason, Refusal, Welcome,
 };
 use piccolo_schema::limits::{
-    FRAME_BYTES_AIM, FRAME_BYTES_MAX, HELLO_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX,
+    FRAME_BYTES_MAX, FRAME_BYTES_TARGET, HELLO_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX,
 };
 use piccolo_schema::watch::Poll;
 use piccolo_schema::{framing, kv};
@@ -226,7 +226,7 @@ fn complete_frame(
 ) -> Result<Option<Extent>, Fault> {
     let value_max = context.settings.limits.bulk_bytes_max;
     if native.extent.is_none() {
-        let most = value_max + KEY_BYTES_MAX + FRAME_BYTES_AIM;
+        let most = value_max + KEY_BYTES_MAX + FRAME_BYTES_TARGET;
         let max = if native.has_hello { most.min(FRAME_BYTES_MAX) } else { HELLO_BYTES_MAX };
         native.extent = kv::extent(inbox.unread(), max)?;
     }

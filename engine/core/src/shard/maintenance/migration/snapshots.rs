@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use piccolo_ring::group::{ANY_RING, Cursor};
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::limits::FRAME_BYTES_AIM;
+use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Moment;
 use piccolo_store::record;
@@ -186,7 +186,7 @@ impl SnapshotSender {
         let mut records = Records::from(records);
         slots.with_group(env, slot_index, |group, _, out| {
             // One key may have long values in several databases, and a cursor cannot separate them.
-            while let Some(bytes) = record::split_offset(&records, FRAME_BYTES_AIM) {
+            while let Some(bytes) = record::split_offset(&records, FRAME_BYTES_TARGET) {
                 group.send_snapshot_chunk(node, records.split_to(bytes), Some(cursor), out);
             }
             group.send_snapshot_chunk(node, records, next, out);
