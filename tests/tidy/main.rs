@@ -49,7 +49,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("loadgen", "schema program client resp"),
 ];
 
-/// The layers of `engine/core/src/shard`, top first. A module may only use modules of a lower layer.
+/// The layers of `engine/core/src/shard`, top first. A module may only use modules of a lower
+/// layer.
 const SHARD_LAYERS: &[&[&str]] = &[
     &["turn"],
     &["inbound", "probe"],

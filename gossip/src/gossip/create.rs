@@ -139,8 +139,8 @@ mod tests {
         assert_eq!((gossip.bootstrap.members().count(), refused), (BOOTSTRAP_NODES_MAX, 10));
     }
 
-    /// Bootstrap nodes all list each other. Without this limit, 150 nodes that start at once send 900
-    /// datagrams each in the first second.
+    /// Bootstrap nodes all list each other. Without this limit, 150 nodes that start at once send
+    /// 900 datagrams each in the first second.
     #[test]
     fn a_node_listed_in_many_joins_is_contacted_once() {
         let mut gossip = bootstrap_node("me");
