@@ -1,5 +1,5 @@
-//! The bound on a shard's [records of watched keys](piccolo_store::watches). A leader does not
-//! learn of UNWATCH or of a closed connection, so it drops the records that were not used recently.
+//! The bound on a shard's records of watched keys. A leader does not learn of UNWATCH or of a
+//! closed connection, so it drops the records that were not used recently.
 
 use super::Slots;
 
