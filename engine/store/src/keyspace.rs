@@ -61,6 +61,7 @@ pub struct Keyspace<'a> {
 impl<'a> Keyspace<'a> {
     /// Opens a slot for one execution, whose change will get `version`. `changes` receives the
     /// records, if a follower, the WAL or a listener needs them.
+    #[inline]
     pub fn new(
         tables: &'a mut Tables,
         hasher: KeyHasher,
@@ -90,6 +91,7 @@ impl<'a> Keyspace<'a> {
     /// Sets the maximum value size, by default [`VALUE_BYTES_MAX`]. The parser limits single
     /// arguments; this limits values that grow in place.
     #[must_use]
+    #[inline]
     pub fn with_value_bytes_max(self, value_bytes_max: usize) -> Self {
         Self { value_bytes_max, ..self }
     }

@@ -200,10 +200,21 @@ impl Forwarder {
         env: &mut ShardEnv,
     ) {
         while env.mesh.has_own_answers() {
-            let answers = env.mesh.take_own_answers();
-            self.on_answers(connections, slots, env, &answers);
-            env.mesh.recycle_own_answers(answers);
+            self.deliver_own_batch(connections, slots, env);
         }
+    }
+
+    /// Out of line, so that a turn without such answers pays for the check only.
+    #[inline(never)]
+    fn deliver_own_batch(
+        &mut self,
+        connections: &mut Connections,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+    ) {
+        let answers = env.mesh.take_own_answers();
+        self.on_answers(connections, slots, env, &answers);
+        env.mesh.recycle_own_answers(answers);
     }
 
     /// Handles a shard's answers. Answers to requests from peers are passed on to those peers.

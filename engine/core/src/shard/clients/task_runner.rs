@@ -90,6 +90,7 @@ impl TaskRunner {
         }
     }
 
+    #[inline(never)]
     fn run_next(
         &mut self,
         connections: &mut Connections,

@@ -93,20 +93,25 @@ impl Slots {
             }
             true => return false,
         };
-        let dirty = table.run_fast_path(&mut counters.tally, call.slot, |table| {
-            let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
-                .with_value_bytes_max(memory.value_bytes_max)
-                .with_policy(memory.policy)
-                .with_collections(members.all_support_collections())
-                .with_lender(call.lender)
-                .with_lookups((!writes).then_some(&mut counters.lookups));
-            run_fast_path(call.command, &call.args, &mut keyspace, reply);
-            let dirty = keyspace.dirty();
-            if dirty {
-                counters.expired += u64::from(keyspace.expired());
-            }
-            dirty
-        });
+        let dirty = table.run_fast_path(
+            &mut counters.tally,
+            call.slot,
+            #[inline(always)]
+            |table| {
+                let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
+                    .with_value_bytes_max(memory.value_bytes_max)
+                    .with_policy(memory.policy)
+                    .with_collections(members.all_support_collections())
+                    .with_lender(call.lender)
+                    .with_lookups((!writes).then_some(&mut counters.lookups));
+                run_fast_path(call.command, &call.args, &mut keyspace, reply);
+                let dirty = keyspace.dirty();
+                if dirty {
+                    counters.expired += u64::from(keyspace.expired());
+                }
+                dirty
+            },
+        );
         if dirty {
             group.advance_alone(version);
             self.finish_unreplicated_change(slot_index, version);
