@@ -1,6 +1,6 @@
 //! The HTTP client of the admin API: one request per connection, with limits on size and time.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
@@ -192,12 +192,22 @@ fn failure(address: &str, error: Error) -> CliError {
         Error::Protocol(_) | Error::LargeResponseHeader(..) | Error::BodyStalled => {
             return not_http();
         }
+        // The request was never sent, so this says nothing about the node.
+        Error::Http(error) if is_uri_too_long(&error) => {
+            let error = io::Error::new(ErrorKind::InvalidInput, "the request is too long");
+            return CliError::System { what: "query the node", error };
+        }
         Error::Timeout(_) => ("timed out".into(), false),
         Error::HostNotFound => ("no such host".into(), false),
         Error::BodyExceedsLimit(bytes) => (format!("a reply of more than {bytes} bytes"), false),
         error => (error.to_string(), false),
     };
     CliError::Unreachable { address: address.into(), reason, closed }
+}
+
+/// The `http` crate limits a URI to 64 KiB, and exposes the kind of its error only as text.
+fn is_uri_too_long(error: &ureq::http::Error) -> bool {
+    error.to_string() == "uri too long"
 }
 
 /// Percent-encodes `key` for a path or a query.

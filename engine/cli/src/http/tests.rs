@@ -41,6 +41,18 @@ fn a_silent_node_times_out() {
 }
 
 #[test]
+fn a_request_that_is_too_long_is_not_blamed_on_the_node() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let path = format!("/{}", percent_encoded(&b"/".repeat(22_000)));
+    for nodes in [Nodes::at(&address), Nodes::any_of(&[&address, &address])] {
+        let error = get::<IgnoredAny>(&nodes, &path, HANG_GUARD).unwrap_err();
+        assert_eq!(error.to_string(), "cannot query the node: the request is too long");
+        assert_eq!(error.exit_code(), 1);
+    }
+}
+
+#[test]
 fn another_server_is_not_taken_for_a_node() {
     for answer in [
         "",
