@@ -6,14 +6,14 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
-use indicatif::ProgressDrawTarget;
+use console::Term;
 use piccolo_admin_api::WATCH_LEAVE;
 use piccolo_admin_api::status::{MemberState, Status};
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
 use super::output::write_json;
-use super::{Output, QueryFlags, http, terminal};
+use super::{Output, QueryFlags, http, progress_bar, terminal};
 use progress::Progress;
 
 /// How often the node is polled for progress.
@@ -68,7 +68,7 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
 
 /// Polls the node until it has finished or is gone. `status` is then the last that it sent.
 fn watch(flags: &LeaveFlags, status: &mut Status, out: &mut dyn Write) -> Result<(), CliError> {
-    let mut progress = Progress::new(&status.name, ProgressDrawTarget::stdout());
+    let mut progress = Progress::new(&status.name, progress_bar::target(Term::buffered_stdout()));
     let path = format!("/v1/node?{WATCH_LEAVE}");
     let deadline = Deadline::after(Duration::from_secs(flags.wait));
     let mut silence = Deadline::after(SILENCE_MAX);

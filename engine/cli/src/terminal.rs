@@ -1,5 +1,6 @@
 //! Terminal capabilities of stdout, and yes/no prompts.
 
+use std::ffi::OsStr;
 use std::io::{BufRead, IsTerminal, Write};
 
 use piccolo_program::proc_stat::StatField;
@@ -9,7 +10,12 @@ use super::error::CliError;
 
 /// Whether stdout understands ANSI escape sequences.
 pub fn supports_ansi() -> bool {
-    std::io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+    std::io::stdout().is_terminal() && is_ansi_term(std::env::var_os("TERM").as_deref())
+}
+
+/// Whether a terminal with this `TERM` understands ANSI escape sequences.
+pub(crate) fn is_ansi_term(term: Option<&OsStr>) -> bool {
+    term.is_none_or(|term| term != "dumb")
 }
 
 /// Whether to use colors on stdout (source: no-color.org).

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use console::Term;
 use indicatif::{MultiProgress, ProgressBar};
 use piccolo_program::exit::print_stderr;
 use piccolo_text::plural::count_phrase;
@@ -17,7 +18,9 @@ const LINE_EVERY: Duration = Duration::from_secs(5);
 const BAR_COLUMNS: usize = 24;
 
 /// The bars on stderr. Global, so that [`print_line`] can print above the current bar.
-static BARS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
+    MultiProgress::with_draw_target(progress_bar::target(Term::buffered_stderr()))
+});
 
 /// The progress of one pass over a source.
 pub(super) struct Progress {
