@@ -3,14 +3,14 @@
 
 use std::sync::LazyLock;
 
-use piccolo_store::collection::CollectionError;
-
 use super::bad_argument::BadArgument;
-use super::databases::UPGRADE_NEEDED;
 
 /// The error when a member lacks a feature that a command [requires](super::Command::requires).
 pub const UNKNOWN_TO_A_MEMBER: &str = "ERR a member of the cluster runs a version without this \
      command. Nothing was changed; upgrade every node first.";
+
+/// The start of each error about an old member. Releases differ in the rest of the text.
+const OLD_MEMBER: &str = "ERR a member of the cluster runs a version";
 
 /// The start of the error for a request that does not fit in a frame between nodes.
 pub const REQUEST_TOO_LONG: &str = "ERR a request of";
@@ -57,6 +57,7 @@ impl ReplyErrorKind {
             b"EXECABORT" => Self::Discarded,
             b"WRONGTYPE" => Self::WrongType,
             _ if text.starts_with(REQUEST_TOO_LONG.as_bytes()) => Self::RequestTooLong,
+            _ if text.starts_with(OLD_MEMBER.as_bytes()) => Self::UpgradeNeeded,
             _ => WITHOUT_CODE
                 .iter()
                 .find(|(known, _)| known.as_bytes() == text)
@@ -72,21 +73,32 @@ impl ReplyErrorKind {
 }
 
 /// The errors that have only the generic code `ERR`. They are matched by their full text.
-static WITHOUT_CODE: LazyLock<[(String, ReplyErrorKind); 7]> = LazyLock::new(|| {
+static WITHOUT_CODE: LazyLock<[(String, ReplyErrorKind); 4]> = LazyLock::new(|| {
     [
         (BadArgument::Integer.to_string(), ReplyErrorKind::NotAnInteger),
         (BadArgument::Overflow.to_string(), ReplyErrorKind::TooLarge),
         (BadArgument::DecrementOverflow.to_string(), ReplyErrorKind::TooLarge),
         (BadArgument::TooLong.to_string(), ReplyErrorKind::TooLarge),
-        (UPGRADE_NEEDED.to_owned(), ReplyErrorKind::UpgradeNeeded),
-        (CollectionError::OldMember.to_string(), ReplyErrorKind::UpgradeNeeded),
-        (UNKNOWN_TO_A_MEMBER.to_owned(), ReplyErrorKind::UpgradeNeeded),
     ]
 });
 
 #[cfg(test)]
 mod tests {
+    use piccolo_store::collection::CollectionError;
+
     use super::*;
+    use crate::databases::UPGRADE_NEEDED;
+
+    #[test]
+    fn an_old_member_is_recognized_in_the_wording_of_every_release() {
+        let of_0_2_0 = "ERR a member of the cluster runs a version that has no scripts, and \
+             database 0 alone. Nothing was changed; upgrade every node first.";
+        let collections = CollectionError::OldMember.to_string();
+        for text in [UPGRADE_NEEDED, UNKNOWN_TO_A_MEMBER, &collections, of_0_2_0] {
+            let kind = ReplyErrorKind::of(format!("-{text}\r\n").as_bytes());
+            assert_eq!(kind, Some(ReplyErrorKind::UpgradeNeeded), "{text}");
+        }
+    }
 
     #[test]
     fn client_text_quoted_in_an_error_does_not_change_its_kind() {
