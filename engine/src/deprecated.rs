@@ -60,6 +60,23 @@ pub(crate) mod root {
     pub mod command {
         pub use piccolo_command::*;
 
+        #[deprecated = "moved to `piccolo_command::native`"]
+        #[doc(hidden)]
+        pub mod native {
+            pub use piccolo_command::native::*;
+
+            #[deprecated = "use `piccolo_command::native::operations`"]
+            #[doc(hidden)]
+            pub const NAMES: [(&str, &str); 6] = [
+                ("get", "n.get"),
+                ("set", "n.set"),
+                ("delete", "n.delete"),
+                ("increment", "n.incr"),
+                ("append", "n.append"),
+                ("expire", "n.expire"),
+            ];
+        }
+
         #[deprecated = "renamed to `is_resolved_by_name`"]
         #[doc(hidden)]
         pub fn is_told_by_name(command: &piccolo_command::Command) -> bool {

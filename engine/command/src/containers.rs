@@ -12,111 +12,119 @@ use super::spec::SessionCommand::{
 
 /// CLIENT
 pub(super) const CLIENT: &[Row] = commands! {
-    "client|getname" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "2.6.9" Session(Client),
+    "client|getname" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.6.9" Session(Client),
         "Get the name of the connection";
-    "client|getredir" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "6.0.0" Session(Client),
+    "client|getredir" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
         "Get the id of the client that receives invalidation messages",
         note: "Always -1.";
     "client|help" 2 [LOADING STALE UNLISTED] (0 0 0) Connection "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
-    "client|id" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "5.0.0" Session(Client),
+    "client|id" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "5.0.0" Session(Client),
         "Return the id of the connection";
-    "client|info" 2 [NOSCRIPT LOADING STALE] (0 0 0) Connection "6.2.0" Session(Client),
+    "client|info" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0" Session(Client),
         "Return information about the connection",
         tips: &[tip::NONDETERMINISTIC];
-    "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "2.4.0" Session(Client),
+    "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
+        Session(Client),
         "Close connections to this node",
         note: "Filters: `ID`, `ADDR`, `LADDR`, `USER`, `TYPE` and `SKIPME`. All clients have the \
             type `normal`.";
-    "client|list" -2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "2.4.0" Session(Client),
+    "client|list" -2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
+        Session(Client),
         "List the connections of this node",
         tips: &[tip::NONDETERMINISTIC],
         note: "Filters: `ID` or `TYPE`. All clients have the type `normal`.";
-    "client|no-evict" 3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "7.0.0" Session(Client),
+    "client|no-evict" 3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.0.0"
+        Session(Client),
         "Exempt the connection from client eviction",
         note: "Accepted and ignored.";
-    "client|no-touch" 3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "7.2.0" Session(Client),
+    "client|no-touch" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.2.0" Session(Client),
         "Stop counting this connection's key accesses",
         note: "Accepted and ignored.";
-    "client|pause" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "3.0.0" Session(Client),
+    "client|pause" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "3.0.0"
+        Session(Client),
         "Suspend commands from this node's clients",
         note: "At most an hour. Does not pause other nodes' clients, expiry or rebalancing.";
-    "client|reply" 3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "3.2.0" Session(Client),
+    "client|reply" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "3.2.0" Session(Client),
         "Turn replies to commands on or off";
-    "client|setinfo" 4 [NOSCRIPT LOADING STALE] (0 0 0) Connection "7.2.0" Session(Client),
+    "client|setinfo" 4 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.2.0" Session(Client),
         "Set the name or version of the client library";
-    "client|setname" 3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "2.6.9" Session(Client),
+    "client|setname" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.6.9" Session(Client),
         "Name the connection";
-    "client|tracking" -3 [NOSCRIPT LOADING STALE] (0 0 0) Connection "6.0.0" Session(Client),
+    "client|tracking" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0"
+        Session(Client),
         "Turn client-side caching on or off",
         note: "`OFF` is accepted, anything else refused.";
-    "client|unblock" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "5.0.0" Session(Client),
+    "client|unblock" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "5.0.0"
+        Session(Client),
         "Unblock a client that waits in a blocking command",
         note: "Always 0: no command blocks.";
-    "client|unpause" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Connection "6.2.0" Session(Client),
+    "client|unpause" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0"
+        Session(Client),
         "Resume clients suspended by CLIENT PAUSE";
 };
 
 /// CLUSTER
 pub(super) const CLUSTER: &[Row] = commands! {
-    "cluster|addslots" -3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|addslots" -3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
-    "cluster|addslotsrange" -4 [ADMIN STALE] (0 0 0) Cluster "7.0.0" Session(Cluster),
+    "cluster|addslotsrange" -4 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "7.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
-    "cluster|count-failure-reports" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|count-failure-reports" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0"
+        Session(Cluster),
         "Return 0: failure reports are not kept",
         tips: &[tip::NONDETERMINISTIC];
-    "cluster|countkeysinslot" 3 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|countkeysinslot" 3 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the number of keys in a slot";
-    "cluster|delslots" -3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|delslots" -3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
-    "cluster|delslotsrange" -4 [ADMIN STALE] (0 0 0) Cluster "7.0.0" Session(Cluster),
+    "cluster|delslotsrange" -4 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "7.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
-    "cluster|failover" -2 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|failover" -2 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: failover is automatic";
-    "cluster|flushslots" 2 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|flushslots" 2 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
-    "cluster|forget" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|forget" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: use piccolo leave or piccolo remove";
-    "cluster|getkeysinslot" 4 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|getkeysinslot" 4 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return keys in a slot",
         tips: &[tip::NONDETERMINISTIC],
         note: "Reads incrementally, and returns one reply.";
-    "cluster|help" 2 [LOADING STALE UNLISTED] (0 0 0) Cluster "5.0.0" Session(Cluster),
+    "cluster|help" 2 [LOADING STALE UNLISTED NOQUEUE] (0 0 0) Cluster "5.0.0" Session(Cluster),
         "Show helpful text about the subcommands";
-    "cluster|info" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|info" 2 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return information about the cluster",
         tips: &[tip::NONDETERMINISTIC],
         note: "The state is `fail` until any slot has a leader, then `ok`. Commands on a \
             leaderless slot wait in the node.";
-    "cluster|keyslot" 3 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|keyslot" 3 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the slot of a key";
-    "cluster|meet" -4 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|meet" -4 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: start a node to add it";
-    "cluster|myid" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|myid" 2 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the id of this node";
-    "cluster|myshardid" 2 [STALE] (0 0 0) Cluster "7.2.0" Session(Cluster),
+    "cluster|myshardid" 2 [STALE NOQUEUE] (0 0 0) Cluster "7.2.0" Session(Cluster),
         "Return the id of this node",
         note: "The same as `MYID`: each node appears as one Redis Cluster shard.";
-    "cluster|nodes" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|nodes" 2 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the nodes, their state and their slots",
         tips: &[tip::NONDETERMINISTIC];
-    "cluster|replicas" 3 [ADMIN STALE] (0 0 0) Cluster "5.0.0" Session(Cluster),
+    "cluster|replicas" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "5.0.0" Session(Cluster),
         "Return an empty list: replication is per slot, not per node",
         tips: &[tip::NONDETERMINISTIC];
-    "cluster|replicate" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|replicate" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: replication is per slot, not per node";
-    "cluster|reset" -2 [ADMIN NOSCRIPT STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|reset" -2 [ADMIN NOSCRIPT STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
-    "cluster|setslot" -4 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|setslot" -4 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: the ring assigns slots";
-    "cluster|shards" 2 [STALE] (0 0 0) Cluster "7.0.0" Session(Cluster),
+    "cluster|shards" 2 [STALE NOQUEUE] (0 0 0) Cluster "7.0.0" Session(Cluster),
         "Return ranges of slots and the nodes that hold them",
         tips: &[tip::NONDETERMINISTIC];
-    "cluster|slaves" 3 [ADMIN STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|slaves" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return an empty list: replication is per slot, not per node",
         tips: &[tip::NONDETERMINISTIC];
-    "cluster|slots" 2 [STALE] (0 0 0) Cluster "3.0.0" Session(Cluster),
+    "cluster|slots" 2 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return ranges of slots and the nodes that lead them",
         tips: &[tip::NONDETERMINISTIC];
 };
@@ -152,13 +160,16 @@ pub(super) const CONFIG: &[Row] = commands! {
             others.";
     "config|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
-    "config|resetstat" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Configure),
+    "config|resetstat" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.0.0"
+        Session(Configure),
         "Reset the statistics of INFO",
         note: "Does not reset the Prometheus metrics.";
-    "config|rewrite" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.8.0" Session(Configure),
+    "config|rewrite" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.8.0"
+        Session(Configure),
         "Write the settings to the configuration file",
         note: "Refused: edit the file instead.";
-    "config|set" -4 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Configure),
+    "config|set" -4 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.0.0"
+        Session(Configure),
         "Change settings of this node until it restarts",
         tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
         secrets: &[("requirepass", 1), ("masterauth", 1)],
@@ -228,18 +239,18 @@ pub(super) const OBJECT: &[Row] = commands! {
 
 /// SLOWLOG
 pub(super) const SLOWLOG: &[Row] = commands! {
-    "slowlog|get" -2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
+    "slowlog|get" -2 [ADMIN LOADING STALE NOQUEUE] (0 0 0) Server "2.2.12" Session(Slowlog),
         "Return the latest entries of this node's slow log",
         tips: &[tip::ALL_NODES, tip::NONDETERMINISTIC],
         note: "An entry covers one event-loop turn of a shard and shows its last command: its \
             first 8 words, cut to 128 bytes, without passwords.";
     "slowlog|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
-    "slowlog|len" 2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
+    "slowlog|len" 2 [ADMIN LOADING STALE NOQUEUE] (0 0 0) Server "2.2.12" Session(Slowlog),
         "Return the number of entries in this node's slow log",
         tips: &[tip::ALL_NODES, tip::AGG_SUM, tip::NONDETERMINISTIC],
         note: "The sum over this node's shards, each of which has its own slow log.";
-    "slowlog|reset" 2 [ADMIN LOADING STALE] (0 0 0) Server "2.2.12" Session(Slowlog),
+    "slowlog|reset" 2 [ADMIN LOADING STALE NOQUEUE] (0 0 0) Server "2.2.12" Session(Slowlog),
         "Clear this node's slow log",
         tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
 };
@@ -249,12 +260,12 @@ pub(super) const SCRIPT: &[Row] = commands! {
     "script|exists" -3 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Exists),
         "Determine which scripts are in the script cache",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::AGG_LOGICAL_AND];
-    "script|flush" -2 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Flush),
+    "script|flush" -2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" Texts(Flush),
         "Clear the script cache on every node",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
     "script|help" 2 [LOADING STALE UNLISTED] (0 0 0) Scripting "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
-    "script|kill" 2 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Kill),
+    "script|kill" 2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" Texts(Kill),
         "Abort the scripts running on this node and roll back their writes",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::ONE_SUCCEEDED],
         note: "Works only if it arrives on a shard that is not running a script.";

@@ -24,17 +24,12 @@ use piccolo_store::Entry;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::bad_argument::{BadArgument, write_wrong_type};
-use super::{key_at, strings};
+use super::{Command, key_at, strings, table};
 
 /// The name of each single-slot native operation, and the internal command that implements it.
-pub const NAMES: [(&str, &str); 6] = [
-    ("get", "n.get"),
-    ("set", "n.set"),
-    ("delete", "n.delete"),
-    ("increment", "n.incr"),
-    ("append", "n.append"),
-    ("expire", "n.expire"),
-];
+pub fn operations() -> impl Iterator<Item = (&'static str, &'static Command)> {
+    table::INTERNAL.iter().filter_map(|command| Some((command.native_op()?, command)))
+}
 
 /// Encodes `op` on `key` as an internal command. `value` holds the value's bytes if they followed
 /// the frame. Returns the command's name and whether it may write; `None` for an operation that

@@ -80,7 +80,7 @@ fn write_row(command: &Command, text: &mut String) {
     let name = command.name.to_uppercase().replace('|', " ");
     let note = Some(command.row().note).filter(|note| !note.is_empty());
     // No note for commands that Redis also refuses inside MULTI.
-    let multi_note = command.is_refused_in_multi() && !command.flags.contains(Flags::NO_MULTI);
+    let multi_note = command.flags.contains(Flags::NOQUEUE);
     let multi_note = multi_note.then_some("Not inside MULTI.");
     let notes: Vec<&str> = scope_note(command).into_iter().chain(note).chain(multi_note).collect();
     let (since, summary) = (command.since, command.summary);

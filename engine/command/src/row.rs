@@ -32,6 +32,8 @@ pub(super) struct Row {
     pub(super) secrets: &'static [(&'static str, usize)],
     /// See [`Command::part_of`].
     pub(super) part_of: &'static str,
+    /// See [`Command::native_op`].
+    pub(super) native_op: &'static str,
     /// The note in `docs/guide/commands.md`, in Markdown.
     pub(super) note: &'static str,
 }
@@ -49,6 +51,7 @@ impl Row {
             categories: "",
             secrets: &[],
             part_of: "",
+            native_op: "",
             note: "",
         }
     }

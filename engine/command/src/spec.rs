@@ -192,6 +192,8 @@ bitflags::bitflags! {
         const CLEARS_DATABASE = 1 << 18;
         /// Left out of `docs/guide/commands.md`.
         const UNLISTED = 1 << 19;
+        /// Refused inside MULTI, although Redis queues it: `COMMAND INFO` reports no `no_multi`.
+        const NOQUEUE = 1 << 20;
     }
 }
 
@@ -316,15 +318,7 @@ impl Command {
     /// Whether the command is refused inside MULTI, because it concerns the connection or the
     /// shards of the node.
     pub fn is_refused_in_multi(&self) -> bool {
-        use SessionCommand as C;
-        self.flags.contains(Flags::NO_MULTI)
-            || matches!(self.place, Place::Texts(ScriptCommand::Flush | ScriptCommand::Kill))
-            || matches!(
-                self.place,
-                Place::Session(
-                    C::Client | C::Cluster | C::Configure | C::Hello | C::Auth | C::Slowlog
-                )
-            )
+        self.flags.intersects(Flags::NO_MULTI.union(Flags::NOQUEUE))
     }
 
     /// Whether the command's only effect is to delete keys.

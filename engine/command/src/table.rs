@@ -69,6 +69,12 @@ impl Command {
     pub fn part_of(&self) -> Option<&'static str> {
         Some(self.row().part_of).filter(|name| !name.is_empty())
     }
+
+    /// The name of the native operation that this internal command implements, as metrics and the
+    /// slow log show it.
+    pub fn native_op(&self) -> Option<&'static str> {
+        Some(self.row().native_op).filter(|name| !name.is_empty())
+    }
 }
 
 /// String commands, generic key commands, and commands without keys.
@@ -249,11 +255,13 @@ const BASIC: &[Row] = commands! {
         note: "`-LOADING` until the node has joined a cluster.";
     "echo" 2 [LOADING STALE FAST] (0 0 0) Connection "1.0.0" Session(Echo),
         "Echo the given string";
-    "hello" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "6.0.0" Session(Hello),
+    "hello" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH NOQUEUE] (0 0 0) Connection "6.0.0"
+        Session(Hello),
         "Choose the version of the protocol, authenticate and name the connection",
         secrets: &[("auth", 2)],
         note: "Versions 2 and 3; `AUTH` and `SETNAME`.";
-    "auth" -2 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "1.0.0" Session(Auth),
+    "auth" -2 [NOSCRIPT LOADING STALE FAST NO_AUTH NOQUEUE] (0 0 0) Connection "1.0.0"
+        Session(Auth),
         "Authenticate to the server",
         secrets: &[("auth", usize::MAX)];
     "select" 2 [LOADING STALE FAST] (0 0 0) Connection "1.0.0" Session(Select),
@@ -367,17 +375,23 @@ const INTERNAL_ROWS: &[Row] = commands! {
         "Store a result computed in another slot",
         requires: COLLECTIONS;
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
-        "An entry, with or without its value";
+        "An entry, with or without its value",
+        native_op: "get";
     "n.set" 6 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::set),
-        "Write an entry under a condition";
+        "Write an entry under a condition",
+        native_op: "set";
     "n.delete" 3 [WRITE FAST ONLY_DELETES] (1 1 1) Internal "0.1.0" Slot(native::delete),
-        "Delete an entry under a condition";
+        "Delete an entry under a condition",
+        native_op: "delete";
     "n.incr" 3 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::incr),
-        "Add to an integer";
+        "Add to an integer",
+        native_op: "increment";
     "n.append" 3 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::append),
-        "Add bytes at the end of a value";
+        "Add bytes at the end of a value",
+        native_op: "append";
     "n.expire" 4 [WRITE FAST] (1 1 1) Internal "0.1.0" Slot(native::expire),
-        "Set an entry's expiry under a condition";
+        "Set an entry's expiry under a condition",
+        native_op: "expire";
 };
 
 #[cfg(test)]

@@ -238,9 +238,7 @@ fn command_labels() -> impl Iterator<Item = (Proto, &'static str, u16)> {
     let every = command::all().iter();
     let rows = every.flat_map(|row| std::iter::once(row).chain(row.subcommands()));
     let resp = rows.filter(|row| row.is_callable()).map(|row| (row.name, row.number));
-    let native = command::native::NAMES.iter().filter_map(|(name, internal)| {
-        Some((*name, command::find_internal(internal.as_bytes())?.number))
-    });
+    let native = command::native::operations().map(|(name, row)| (name, row.number));
     let rest = [("scan", NATIVE_SCAN), ("topology", NATIVE_TOPOLOGY)];
     let resp = resp.chain([("other", OTHER)]).map(|(name, number)| (Proto::Resp, name, number));
     resp.chain(native.chain(rest).map(|(name, number)| (Proto::Native, name, number)))

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use piccolo_command::native::NAMES;
 use piccolo_command::{find, find_internal};
 use piccolo_resp::{Reply, number};
 use piccolo_schema::time::UnixMillis;
@@ -229,8 +228,12 @@ impl Slowlog {
 
 /// The public name of a command. Nodes forward some commands under internal names.
 fn public_name(name: &[u8]) -> String {
-    let found = NAMES.iter().chain(&[INFO_NAMES]).find(|(_, internal)| internal.as_bytes() == name);
-    let public = found.map(|(public, _)| *public).or_else(|| find_internal(name)?.part_of());
+    let (info, internal_info) = INFO_NAMES;
+    let public = if name == internal_info.as_bytes() {
+        Some(info)
+    } else {
+        find_internal(name).and_then(|command| command.native_op().or(command.part_of()))
+    };
     public.map_or_else(|| name.escape_ascii().to_string(), str::to_uppercase)
 }
 
