@@ -399,7 +399,7 @@ fn the_guide_has_every_flag() {
         let section = page.split(&format!("\n### `--{word}`\n")).nth(1);
         let section = section.unwrap_or_else(|| panic!("no section for --{word}"));
         let section = section.split("\n### ").next().unwrap();
-        for part in ["Unit:", "Default:", "Reason:"] {
+        for part in ["Value:", "Default:", "Why:"] {
             assert!(section.contains(part), "--{word} has no {part}");
         }
         let variable = format!("`PICCOLO_{}`", word.replace('-', "_").to_uppercase());
